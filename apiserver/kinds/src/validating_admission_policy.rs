@@ -3,6 +3,7 @@
 //! An earlier release stored some of them without effect. The write of a client gives them their effect. The write of a
 //! controller does not, because nobody has looked at the object then.
 
+use minipod_api_types::dormant::{enforce, is_enforced};
 use minipod_apiserver_policies as policies;
 use minipod_proto::problem::Problem;
 
@@ -29,13 +30,53 @@ impl Strategy for ValidatingAdmissionPolicyStrategy {
         }
     }
 
+    /// An update may keep the problems of a stored object that is in effect.
     fn validate(&self, old: Option<&ObjectDraft>, new: &ObjectDraft) -> Vec<Problem> {
-        policies::validate(old.map(ObjectDraft::to_document).as_ref(), &new.to_document())
+        let in_effect = old.filter(|old| is_enforced(old.meta()));
+        policies::validate(in_effect.map(ObjectDraft::to_json).as_ref(), &new.to_json())
     }
 }
 
+/// Gives an object its effect. An invalid one, which an earlier release has stored without effect, stays without it.
 fn prepare(old: Option<&ObjectDraft>, new: &mut ObjectDraft) {
-    if let Some(document) = new.with_text_mut().as_document_mut() {
-        policies::prepare(old.map(ObjectDraft::to_document).as_ref(), document);
+    if !is_enforced(new.meta())
+        && (old.is_some_and(|old| is_enforced(old.meta())) || policies::validate(None, &new.to_json()).is_empty())
+    {
+        enforce(new.meta_mut());
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use minipod_proto::{Kind, v1::Object};
+    use serde_json::json;
+
+    use super::*;
+
+    fn binding(policy: &str, action: &str) -> ObjectDraft {
+        let json = json!({"spec": {"policyName": policy, "validationActions": [action]}});
+        Object::from_json(Kind::ValidatingAdmissionPolicyBinding, json).expect("a binding").into()
+    }
+
+    #[test]
+    fn only_valid_objects_get_their_effect() {
+        for (policy, is_valid) in [("p", true), ("P", false)] {
+            let mut new = binding(policy, "Deny");
+            prepare(None, &mut new);
+            assert_eq!(is_enforced(new.meta()), is_valid, "{policy}");
+        }
+    }
+
+    #[test]
+    fn an_update_may_keep_the_problem_of_an_object_in_effect() {
+        for is_in_effect in [true, false] {
+            let (mut old, mut new) = (binding("P", "Deny"), binding("P", "Warn"));
+            if is_in_effect {
+                enforce(old.meta_mut());
+            }
+            prepare(Some(&old), &mut new);
+            let problems = ValidatingAdmissionPolicyStrategy.validate(Some(&old), &new);
+            assert_eq!([problems.is_empty(), is_enforced(new.meta())], [is_in_effect; 2]);
+        }
     }
 }

@@ -13,6 +13,6 @@ impl Strategy for WebhookConfigurationStrategy {
         KindFacts { generation: Generation::CountsSpec, put_needs_version: true, ..KindFacts::DEFAULT };
 
     fn validate(&self, old: Option<&ObjectDraft>, new: &ObjectDraft) -> Vec<Problem> {
-        validate_webhooks(old.map(ObjectDraft::to_document).as_ref(), &new.to_document())
+        validate_webhooks(old.map(ObjectDraft::to_json).as_ref(), &new.to_json())
     }
 }

@@ -2,6 +2,7 @@
 
 use std::collections::HashSet;
 
+use minipod_api_types::{AdmissionRule, MatchCondition};
 use minipod_proto::{
     names,
     problem::{MAX_PROBLEMS, Problem, Reason},
@@ -10,8 +11,7 @@ use minipod_proto::{
 use serde_json::Value as Json;
 
 use crate::{
-    rules::Rule,
-    types::{Named, Source},
+    types::compile,
     typing::{Scope, Wanted},
 };
 
@@ -71,14 +71,14 @@ impl Found {
         }
     }
 
-    pub fn rule(&mut self, path: &str, rule: &Rule) {
+    pub fn rule(&mut self, path: &str, rule: &AdmissionRule) {
         for (field, list, others) in [
             ("operations", &rule.operations, "operations"),
             ("apiGroups", &rule.api_groups, "API groups"),
             ("apiVersions", &rule.api_versions, "API versions"),
         ] {
             self.require(format!("{path}.{field}"), !list.is_empty(), "name at least one, or '*' for all");
-            if list.len() > 1 && list.iter().any(|one| one == "*") {
+            if list.len() > 1 && list.iter().any(|entry| entry == "*") {
                 let why = format!("if '*' is present, must not specify other {others}");
                 self.add(Problem::invalid(format!("{path}.{field}"), list, why));
             }
@@ -119,24 +119,24 @@ impl Found {
     }
 
     /// Call it within `on_large_stack`.
-    pub fn conditions(&mut self, path: &str, conditions: &[Named], scope: Scope) {
+    pub fn conditions(&mut self, path: &str, conditions: &[MatchCondition], scope: Scope) {
         if conditions.len() > MAX_CONDITIONS {
             let details = format!("{}: must have at most {MAX_CONDITIONS} items", conditions.len());
             return self.add(Problem::with_reason(path, Reason::TooMany, details));
         }
         let path_of = |index: usize| format!("{path}[{index}].name");
-        self.keys(conditions.iter().map(|one| &one.name), path_of, names::qualified_name);
-        for (index, one) in conditions.iter().enumerate() {
-            self.expression(format!("{path}[{index}].expression"), &one.expression, scope, Wanted::Bool);
+        self.keys(conditions.iter().map(|condition| &condition.name), path_of, names::qualified_name);
+        for (index, condition) in conditions.iter().enumerate() {
+            self.expression(format!("{path}[{index}].expression"), &condition.expression, scope, Wanted::Bool);
         }
     }
 
     /// Call it within `on_large_stack`.
-    pub fn expression(&mut self, path: String, source: &Source, scope: Scope, wanted: Wanted) {
-        if source.text.trim().is_empty() {
+    pub fn expression(&mut self, path: String, source: &str, scope: Scope, wanted: Wanted) {
+        if source.trim().is_empty() {
             self.add(Problem::required(path, "want an expression in CEL"));
-        } else if let Err(why) = source.compiled().and_then(|expression| scope.check(expression, wanted)) {
-            self.add(Problem::invalid(path, &source.text, why));
+        } else if let Err(why) = compile(source).and_then(|expression| scope.check(&expression, wanted)) {
+            self.add(Problem::invalid(path, source, why));
         }
     }
 }

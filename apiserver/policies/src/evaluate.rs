@@ -1,10 +1,13 @@
 //! Runs the expressions of a policy for one request. Call these functions within `on_large_stack`.
 
+use minipod_api_types::{
+    FailurePolicy, MatchCondition, PolicyValidation, PolicyVariable, ValidationAction, ValidationReason,
+};
 use minipod_apiserver_cel::{AccessRequest, Decision, Run, Variable};
 use minipod_kube_schema::text;
 use serde_json::{Value as Json, json};
 
-use crate::types::{Action, Binding, FailurePolicy, Named, Policy, Reason, Source, Validation};
+use crate::types::{Binding, CompiledExpressions, Policy, Webhook};
 
 /// The annotation of an audit event that lists the failed validations of bindings with the action `Audit`.
 pub const AUDIT_KEY: &str = "validation.policy.admission.k8s.io/validation_failure";
@@ -75,38 +78,40 @@ pub struct Denial {
 /// A validation that is false, or that has an error.
 struct Failure {
     index: usize,
-    reason: Reason,
+    reason: ValidationReason,
     message: String,
 }
 
 impl Verdict {
     /// Adds the result of a policy with one binding and one parameter. `params` is null if there is none.
     pub fn evaluate(&mut self, policy: &Policy, binding: &Binding, params: &Json, input: &Input) {
-        let named = policy.variables.iter().filter_map(|one| Some((one.name.clone(), one.expression.compiled().ok()?)));
-        let run = input.run().with_variables(named.collect());
-        let variables = input.variables(params);
+        let Policy { spec, expressions, .. } = policy;
+        let compiled =
+            |variable: &PolicyVariable| Some((variable.name.clone(), expressions.get(&variable.expression).ok()?));
+        let run = input.run().with_variables(spec.variables.iter().filter_map(compiled).collect());
+        let evaluator = Evaluator { expressions, run, variables: input.variables(params) };
         let of_error = |index, message| {
-            let counts = policy.failure_policy == FailurePolicy::Fail;
-            counts.then_some(Failure { index, reason: Reason::Invalid, message })
+            let counts = spec.failure_policy == FailurePolicy::Fail;
+            counts.then_some(Failure { index, reason: ValidationReason::Invalid, message })
         };
-        match all_true(&policy.match_conditions, &run, &variables) {
+        match evaluator.all_true(&spec.match_conditions) {
             Ok(true) => {}
             Ok(false) => return,
             Err(why) => return self.act(policy, binding, of_error(0, why)),
         }
-        for (index, validation) in policy.validations.iter().enumerate() {
-            let failure = match is_true(&validation.expression, &run, &variables) {
+        for (index, validation) in spec.validations.iter().enumerate() {
+            let failure = match evaluator.is_true(&validation.expression) {
                 Ok(true) => None,
                 Ok(false) => {
-                    Some(Failure { index, reason: validation.reason, message: message(validation, &run, &variables) })
+                    Some(Failure { index, reason: validation.reason.clone(), message: evaluator.message(validation) })
                 }
                 Err(why) => of_error(index, why),
             };
             self.act(policy, binding, failure);
         }
-        for annotation in &policy.audit_annotations {
+        for annotation in &spec.audit_annotations {
             let source = &annotation.value_expression;
-            match source.compiled().and_then(|expression| run.json(expression, &variables)) {
+            match evaluator.json(source) {
                 Ok(Json::Null) => {}
                 Ok(Json::String(value)) => self.annotate(format!("{}/{}", policy.name, annotation.key), value.trim()),
                 Ok(_) => self.fail(policy, binding, &error_of(source, "want a string or null")),
@@ -118,30 +123,37 @@ impl Verdict {
     /// Adds an error that is not about one validation, such as a missing parameter. As in Kubernetes, only the
     /// `failurePolicy` decides, and the binding's actions do not.
     pub fn fail(&mut self, policy: &Policy, binding: &Binding, why: &str) {
-        if policy.failure_policy == FailurePolicy::Fail {
-            self.deny(policy, binding, Reason::Invalid, why);
+        if policy.spec.failure_policy == FailurePolicy::Fail {
+            self.deny(policy, binding, &ValidationReason::Invalid, why);
         }
     }
 
     fn act(&mut self, policy: &Policy, binding: &Binding, failure: Option<Failure>) {
         let Some(Failure { index, reason, message }) = failure else { return };
-        for action in &binding.validation_actions {
+        for action in &binding.spec.validation_actions {
             match action {
-                Action::Deny => self.deny(policy, binding, reason, &message),
-                Action::Warn => {
+                ValidationAction::Deny => self.deny(policy, binding, &reason, &message),
+                ValidationAction::Warn => {
                     self.warnings.push(format!("Validation failed for {}: {message}", names(policy, binding)));
                 }
-                Action::Audit => self.audited.push(json!({
+                ValidationAction::Audit => self.audited.push(json!({
                     "message": message, "policy": policy.name, "binding": binding.name,
-                    "expressionIndex": index, "validationActions": binding.validation_actions,
+                    "expressionIndex": index, "validationActions": binding.spec.validation_actions,
                 })),
+                ValidationAction::Unset | ValidationAction::Unknown(_) => {}
             }
         }
     }
 
-    fn deny(&mut self, policy: &Policy, binding: &Binding, reason: Reason, why: &str) {
+    fn deny(&mut self, policy: &Policy, binding: &Binding, reason: &ValidationReason, why: &str) {
+        let (code, reason) = match reason {
+            ValidationReason::Unauthorized => (401, reason),
+            ValidationReason::Forbidden => (403, reason),
+            ValidationReason::RequestEntityTooLarge => (413, reason),
+            _ => (422, &ValidationReason::Invalid),
+        };
         let message = format!("{} denied request: {why}", names(policy, binding));
-        self.denial.get_or_insert(Denial { code: reason as u16, reason: format!("{reason:?}"), message });
+        self.denial.get_or_insert(Denial { code, reason: reason.to_string(), message });
     }
 
     /// Different values of one key, from several bindings or parameters, are joined with commas.
@@ -150,55 +162,72 @@ impl Verdict {
         match self.annotations.iter_mut().find(|(known, _)| *known == key) {
             _ if value.is_empty() => {}
             None => self.annotations.push((key, value.to_owned())),
-            Some((_, known)) if known == value || known.split(", ").any(|one| one == value) => {}
+            Some((_, known)) if known == value || known.split(", ").any(|part| part == value) => {}
             Some((_, known)) => *known = format!("{known}, {value}"),
         }
     }
 }
 
-/// Whether a request meets the `matchConditions` of a webhook.
-///
-/// # Errors
-/// When a condition has an error, and no other condition is false.
-pub fn conditions_hold(conditions: &[Named], input: &Input) -> Result<bool, String> {
-    all_true(conditions, &input.run(), &input.variables(&Json::Null))
+impl Webhook {
+    /// Whether a request meets the webhook's `matchConditions`.
+    ///
+    /// # Errors
+    /// When a condition has an error, and no other condition is false.
+    pub fn conditions_hold(&self, input: &Input) -> Result<bool, String> {
+        let evaluator =
+            Evaluator { expressions: &self.expressions, run: input.run(), variables: input.variables(&Json::Null) };
+        evaluator.all_true(&self.spec.match_conditions)
+    }
 }
 
-fn all_true(conditions: &[Named], run: &Run, variables: &[Variable]) -> Result<bool, String> {
-    let mut result = Ok(true);
-    for condition in conditions {
-        match is_true(&condition.expression, run, variables) {
-            Ok(false) => return Ok(false),
-            other => result = result.and(other),
+/// Runs the expressions of one object for one request.
+struct Evaluator<'a> {
+    expressions: &'a CompiledExpressions,
+    run: Run<'a>,
+    variables: [Variable<'a>; 5],
+}
+
+impl Evaluator<'_> {
+    fn all_true(&self, conditions: &[MatchCondition]) -> Result<bool, String> {
+        let mut result = Ok(true);
+        for condition in conditions {
+            match self.is_true(&condition.expression) {
+                Ok(false) => return Ok(false),
+                other => result = result.and(other),
+            }
+        }
+        result
+    }
+
+    fn is_true(&self, source: &str) -> Result<bool, String> {
+        let result = self.expressions.get(source).and_then(|expression| self.run.is_true(expression, &self.variables));
+        result.map_err(|why| error_of(source, &why))
+    }
+
+    fn json(&self, source: &str) -> Result<Json, String> {
+        self.run.json(self.expressions.get(source)?, &self.variables)
+    }
+
+    /// The message of a validation that is false. A `messageExpression` counts only if it gives one line of text.
+    fn message(&self, validation: &PolicyValidation) -> String {
+        if !validation.message_expression.is_empty()
+            && let Ok(Json::String(line)) = self.json(&validation.message_expression)
+            && (1..=MAX_MESSAGE_BYTES).contains(&line.trim().len())
+            && !line.trim().contains('\n')
+        {
+            return line.trim().to_owned();
+        }
+        match validation.message.trim() {
+            "" => format!("failed expression: {}", validation.expression.trim()),
+            message => message.to_owned(),
         }
     }
-    result
 }
 
-fn is_true(source: &Source, run: &Run, variables: &[Variable]) -> Result<bool, String> {
-    source.compiled().and_then(|expression| run.is_true(expression, variables)).map_err(|why| error_of(source, &why))
-}
-
-fn error_of(source: &Source, why: &str) -> String {
-    format!("expression '{}' resulted in error: {why}", source.text)
+fn error_of(source: &str, why: &str) -> String {
+    format!("expression '{source}' resulted in error: {why}")
 }
 
 fn names(policy: &Policy, binding: &Binding) -> String {
     format!("ValidatingAdmissionPolicy '{}' with binding '{}'", policy.name, binding.name)
-}
-
-/// The message of a validation that is false. A `messageExpression` counts only if it gives one line of text.
-fn message(validation: &Validation, run: &Run, variables: &[Variable]) -> String {
-    let source = &validation.message_expression;
-    if !source.text.is_empty()
-        && let Ok(Json::String(line)) = source.compiled().and_then(|expression| run.json(expression, variables))
-        && (1..=MAX_MESSAGE_BYTES).contains(&line.trim().len())
-        && !line.trim().contains('\n')
-    {
-        return line.trim().to_owned();
-    }
-    match validation.message.trim() {
-        "" => format!("failed expression: {}", validation.expression.text.trim()),
-        message => message.to_owned(),
-    }
 }

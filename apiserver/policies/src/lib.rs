@@ -3,7 +3,7 @@
 //!
 //! | file | what it does |
 //! |---|---|
-//! | `types.rs` | the specs of a policy and of a binding |
+//! | `types.rs` | reads a policy, a binding and a webhook |
 //! | `rules.rs` | decides which requests a policy, a binding or a webhook is about |
 //! | `evaluate.rs` | runs the expressions of a policy |
 //! | `validation.rs` | finds the problems of a policy or a binding that a client writes |
@@ -22,9 +22,9 @@ mod typing;
 mod validation;
 mod webhook_validation;
 
-pub use evaluate::{AUDIT_KEY, Denial, Input, Verdict, conditions_hold};
-pub use rules::{Attributes, Labels, MatchPolicy, MatchResources, Rule, Selector};
-pub use types::{Binding, Named, NotFoundAction, ParamKind, ParamRef, Policy};
+pub use evaluate::{AUDIT_KEY, Denial, Input, Verdict};
+pub use rules::{Attributes, Labels, RequestFilter};
+pub use types::{Binding, Policy, Webhook};
 pub use typing::{CheckedKind, ExpressionWarning, type_warnings};
-pub use validation::{prepare, validate};
+pub use validation::validate;
 pub use webhook_validation::validate_webhooks;

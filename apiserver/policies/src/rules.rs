@@ -2,13 +2,13 @@
 
 use std::collections::BTreeMap;
 
-use minipod_proto::{selector::LabelSelector, v1};
-use serde::Deserialize;
+use minipod_api_types::{AdmissionRule, MatchPolicy, MatchResources};
+use minipod_proto::{problem::Problem, selector::LabelSelector, v1};
 
 /// The labels of an object.
 pub type Labels = BTreeMap<String, String>;
 
-/// The facts of a request that a [`Rule`] looks at.
+/// The facts of a request that a rule looks at.
 #[derive(Debug, Clone, Copy)]
 pub struct Attributes<'a> {
     /// `CREATE`, `UPDATE`, `DELETE` or `CONNECT`.
@@ -27,100 +27,74 @@ pub struct Attributes<'a> {
     pub name: Option<&'a str>,
 }
 
-/// Kubernetes' `NamedRuleWithOperations`. The rules of a webhook have no `resourceNames`.
-#[derive(Debug, Default, Deserialize)]
-#[serde(default, rename_all = "camelCase")]
-pub struct Rule {
-    pub(crate) operations: Vec<String>,
-    pub(crate) api_groups: Vec<String>,
-    pub(crate) api_versions: Vec<String>,
-    pub(crate) resources: Vec<String>,
-    pub(crate) resource_names: Vec<String>,
-    pub(crate) scope: Option<String>,
-}
-
-impl Rule {
-    /// Whether the rule is about a request.
-    pub fn matches(&self, request: &Attributes) -> bool {
-        let has = |list: &[String], wanted: &str| list.iter().any(|one| one == "*" || one == wanted);
+impl Attributes<'_> {
+    fn meet(&self, rule: &AdmissionRule) -> bool {
+        let has = |list: &[String], wanted: &str| list.iter().any(|entry| entry == "*" || entry == wanted);
         let is_resource = |pattern: &String| {
             let (resource, part) = pattern.split_once('/').unwrap_or((pattern, ""));
-            (resource == "*" || resource == request.resource) && (part == "*" || part == request.subresource)
+            (resource == "*" || resource == self.resource) && (part == "*" || part == self.subresource)
         };
-        let other_scope = if request.is_namespaced { "Cluster" } else { "Namespaced" };
-        let is_named = |name: &str| self.resource_names.iter().any(|one| one == name);
-        self.resources.iter().any(is_resource)
-            && has(&self.operations, request.operation)
-            && has(&self.api_groups, request.group)
-            && has(&self.api_versions, request.version)
-            && self.scope.as_deref() != Some(other_scope)
-            && (self.resource_names.is_empty() || request.name.is_none_or(is_named))
+        let other_scope = if self.is_namespaced { "Cluster" } else { "Namespaced" };
+        let is_named = |name: &str| rule.resource_names.iter().any(|named| named == name);
+        rule.resources.iter().any(is_resource)
+            && has(&rule.operations, self.operation)
+            && has(&rule.api_groups, self.group)
+            && has(&rule.api_versions, self.version)
+            && rule.scope() != other_scope
+            && (rule.resource_names.is_empty() || self.name.is_none_or(is_named))
     }
 }
 
-/// Says whether a rule for one version of a kind is also about its other versions.
-#[derive(Debug, Default, Clone, Copy, PartialEq, Eq, Deserialize)]
-pub enum MatchPolicy {
-    /// It is. The object is converted to the version of the rule.
-    #[default]
-    Equivalent,
-    /// It is not.
-    Exact,
+pub(crate) fn parse_selector(path: &str, message: &v1::LabelSelector) -> Result<LabelSelector, Problem> {
+    LabelSelector::from_message(message).map_err(|why| Problem::invalid(path, message, why))
 }
 
-/// A label selector, read from its JSON form. The default selects everything.
-#[derive(Debug, Default, Deserialize)]
-#[serde(try_from = "v1::LabelSelector")]
-pub struct Selector(pub LabelSelector);
+/// The rules and the selectors of a policy, a binding or a webhook.
+pub struct RequestFilter {
+    rules: MatchResources,
+    namespace_selector: LabelSelector,
+    object_selector: LabelSelector,
+}
 
-impl TryFrom<v1::LabelSelector> for Selector {
-    type Error = String;
-
-    fn try_from(message: v1::LabelSelector) -> Result<Selector, String> {
-        LabelSelector::from_message(&message).map(Selector).map_err(|error| format!("a selector: {error}"))
+impl RequestFilter {
+    /// `path` is the field that has the rules.
+    pub(crate) fn new(path: &str, rules: MatchResources) -> Result<RequestFilter, Problem> {
+        if let MatchPolicy::Unknown(word) = &rules.match_policy {
+            return Err(Problem::not_supported(format!("{path}.matchPolicy"), word, &["Equivalent", "Exact"]));
+        }
+        let namespace_selector = parse_selector(&format!("{path}.namespaceSelector"), &rules.namespace_selector)?;
+        let object_selector = parse_selector(&format!("{path}.objectSelector"), &rules.object_selector)?;
+        Ok(RequestFilter { rules, namespace_selector, object_selector })
     }
-}
 
-/// The `matchConstraints` of a policy, or the `matchResources` of a binding.
-#[derive(Debug, Default, Deserialize)]
-#[serde(default, rename_all = "camelCase")]
-pub struct MatchResources {
-    pub(crate) resource_rules: Vec<Rule>,
-    pub(crate) exclude_resource_rules: Vec<Rule>,
-    match_policy: MatchPolicy,
-    namespace_selector: Selector,
-    object_selector: Selector,
-}
-
-impl MatchResources {
     /// Whether a rule names this resource without any wildcard.
     pub fn names(&self, group: &str, version: &str, resource: &str) -> bool {
-        let has = |list: &[String], wanted: &str| list.iter().any(|one| one == wanted);
-        let names_it = |rule: &Rule| {
+        let has = |list: &[String], wanted: &str| list.iter().any(|entry| entry == wanted);
+        let names_it = |rule: &AdmissionRule| {
             has(&rule.api_groups, group) && has(&rule.api_versions, version) && has(&rule.resources, resource)
         };
-        self.resource_rules.iter().any(names_it)
+        self.rules.resource_rules.iter().any(names_it)
     }
 
     /// The position of the first of `versions` that the rules are about. `versions` has the request as the client sent
     /// it, and then the same request in the other versions of its kind. No rules stand for all requests.
     pub fn matching_version<'a>(&self, versions: impl Iterator<Item = Attributes<'a>> + Clone) -> Option<usize> {
-        let mut versions = versions.take(if self.match_policy == MatchPolicy::Exact { 1 } else { usize::MAX });
+        let mut versions = versions.take(if self.rules.match_policy == MatchPolicy::Exact { 1 } else { usize::MAX });
         let is_excluded = |request: Attributes| {
-            let is_certain = |rule: &Rule| request.name.is_some() || rule.resource_names.is_empty();
-            self.exclude_resource_rules.iter().any(|rule| is_certain(rule) && rule.matches(&request))
+            let is_certain = |rule: &AdmissionRule| request.name.is_some() || rule.resource_names.is_empty();
+            self.rules.exclude_resource_rules.iter().any(|rule| is_certain(rule) && request.meet(rule))
         };
         if versions.clone().any(is_excluded) {
             return None;
         }
-        let rules = &self.resource_rules;
-        versions.position(|request| rules.is_empty() || rules.iter().any(|rule| rule.matches(&request)))
+        let rules = &self.rules.resource_rules;
+        versions.position(|request| rules.is_empty() || rules.iter().any(|rule| request.meet(rule)))
     }
 
     /// Whether the selectors match. `namespace` is `None` for an object outside of namespaces. `states` has the labels
     /// of the old and the new state of the object, and one matching state is enough.
     pub fn selects(&self, namespace: Option<&Labels>, states: &[&Labels]) -> bool {
-        namespace.is_none_or(|labels| self.namespace_selector.0.matches(labels))
-            && states.iter().any(|labels| self.object_selector.0.matches(labels))
+        namespace.is_none_or(|labels| self.namespace_selector.matches(labels))
+            && states.iter().any(|labels| self.object_selector.matches(labels))
     }
 }

@@ -1,6 +1,5 @@
 use minipod_apiserver_cel::{AccessRequest, Decision, on_large_stack};
-use minipod_kube_schema::admission_policy::is_dormant;
-use minipod_proto::{Kind, manifest, v1::Document};
+use minipod_proto::{Kind, manifest};
 use serde_json::{Value as Json, json};
 
 use crate::*;
@@ -11,8 +10,10 @@ fn object(name: &str, spec: &str) -> Json {
     json!({"metadata": {"name": name}, "spec": manifest::parse_value(&format!("{{{spec}}}")).expect("YAML")})
 }
 
-fn document(kind: Kind, spec: &str) -> Document {
-    Document { kind: kind.name().into(), ..Document::from_json(object("a", spec)).expect("an object") }
+fn document(kind: Kind, spec: &str) -> Json {
+    let mut document = object("a", spec);
+    document["kind"] = kind.name().into();
+    document
 }
 
 fn verdict(policy: &str, actions: &str) -> Verdict {
@@ -101,17 +102,17 @@ fn rules_match() {
             is_namespaced: true,
             name,
         };
-        assert_eq!(binding.match_resources.matching_version(["v1", "v2"].into_iter().map(request)), want, "{rules}");
+        assert_eq!(binding.requests.matching_version(["v1", "v2"].into_iter().map(request)), want, "{rules}");
     }
 }
 
 #[test]
-fn only_valid_objects_get_their_effect() {
+fn the_problems_of_a_policy_or_a_binding_have_their_field() {
     let policy = |rest: &str| {
         document(Kind::ValidatingAdmissionPolicy, &format!("matchConstraints: {{resourceRules: [{{{RULE}}}]}}, {rest}"))
     };
     let binding = |rest: &str| document(Kind::ValidatingAdmissionPolicyBinding, &format!("policyName: p, {rest}"));
-    for (mut document, want) in [
+    for (document, want) in [
         (policy("validations: [{expression: 'true'}]"), ""),
         (policy("validations: [{expression: '1 +'}]"), "spec.validations[0].expression"),
         (policy("validations: [{expression: params.a}]"), "spec.validations[0].expression"),
@@ -125,20 +126,21 @@ fn only_valid_objects_get_their_effect() {
             "spec.validations[0].messageExpression",
         ),
         (policy("auditAnnotations: [{key: a, valueExpression: 'null'}]"), ""),
+        (policy("validations: [{expression: 'true', reason: Late}]"), "spec.validations[0].reason"),
+        (policy("validations: 7"), "spec.validations"),
         (binding("validationActions: [Deny, Audit]"), ""),
+        (binding("validationActions: [Stop]"), "spec.validationActions"),
         (binding("validationActions: [Deny, Warn]"), "spec.validationActions"),
         (binding("validationActions: [Deny], paramRef: {}"), "spec.paramRef.parameterNotFoundAction spec.paramRef"),
     ] {
         let paths: Vec<String> = validate(None, &document).into_iter().map(|problem| problem.path).collect();
-        assert_eq!(paths.join(" "), want, "{}", document.content);
-        prepare(None, &mut document);
-        assert_eq!(is_dormant(&document), !want.is_empty());
+        assert_eq!(paths.join(" "), want, "{document}");
     }
 }
 
-fn configuration(webhook: &str) -> Document {
+fn configuration(webhook: &str) -> Json {
     let webhooks = manifest::parse_value(&format!("[{{{webhook}}}]")).expect("YAML");
-    Document::from_json(json!({"kind": "ValidatingWebhookConfiguration", "webhooks": webhooks})).expect("an object")
+    json!({"kind": "ValidatingWebhookConfiguration", "webhooks": webhooks})
 }
 
 const WEBHOOK: &str = "name: a.example.com, sideEffects: None, admissionReviewVersions: [v1], timeoutSeconds: 10, \
@@ -194,17 +196,20 @@ fn an_update_may_keep_a_stored_problem() {
     let stored = WEBHOOK.replace("a.example.com", "a");
     let count = |new: String| validate_webhooks(Some(&configuration(&stored)), &configuration(&new)).len();
     assert_eq!([count(stored.replace("10", "11")), count(stored.replacen("name: a", "name: b", 1))], [0, 1]);
+}
 
-    let binding = |action: &str| {
-        document(Kind::ValidatingAdmissionPolicyBinding, &format!("policyName: P, validationActions: [{action}]"))
-    };
-    for is_in_effect in [true, false] {
-        let mut old = binding("Deny");
-        if is_in_effect {
-            minipod_kube_schema::admission_policy::enforce(&mut old);
-        }
-        let mut new = binding("Warn");
-        prepare(Some(&old), &mut new);
-        assert_eq!([validate(Some(&old), &new).is_empty(), !is_dormant(&new)], [is_in_effect; 2]);
+#[test]
+fn a_webhook_with_a_wrong_address_is_still_called() {
+    for (from, to, is_read) in [
+        ("", "", true),
+        ("443", "[]", true),
+        ("[v1], t", "7, t", true),
+        ("10", "10, failurePolicy: Later", true),
+        ("10", "10, matchPolicy: Later", false),
+        ("[pods]", "7", false),
+        ("Selector: {}", "Selector: {matchExpressions: [{key: a, operator: In}]}", false),
+    ] {
+        let configuration = configuration(&WEBHOOK.replacen(from, to, 1));
+        assert_eq!(Webhook::read(&configuration["webhooks"][0], false).is_ok(), is_read, "{to}");
     }
 }

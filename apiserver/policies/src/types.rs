@@ -1,29 +1,29 @@
-//! The specs of a ValidatingAdmissionPolicy and of a ValidatingAdmissionPolicyBinding.
+//! Reads a policy, a binding and a webhook into the forms in which they are used. These have the generated spec, its
+//! parsed selectors and its compiled expressions.
 
-use std::sync::OnceLock;
+use std::{collections::HashMap, sync::OnceLock, time::Duration};
 
+use minipod_api_types::{
+    AdmissionWebhook, FailurePolicy, JsonField, KindContent, MatchResources, ParameterNotFoundAction, ParsedContent,
+    ValidatingAdmissionPolicy, ValidatingAdmissionPolicyBinding, ValidatingAdmissionPolicyBindingSpec,
+    ValidatingAdmissionPolicySpec, ValidationAction, ValidationReason, WrongValue,
+};
 use minipod_apiserver_cel::Expression;
-use serde::{Deserialize, Serialize};
+use minipod_kube_schema::{review, text};
+use minipod_proto::{problem::Problem, selector::LabelSelector};
 use serde_json::Value as Json;
 
-use crate::rules::{MatchResources, Selector};
+use crate::rules::{RequestFilter, parse_selector};
 
 /// A ValidatingAdmissionPolicy.
-#[derive(Debug, Default, Deserialize)]
-#[serde(default, rename_all = "camelCase")]
 pub struct Policy {
     /// The name of the object.
-    #[serde(skip)]
     pub name: String,
+    /// The spec.
+    pub spec: ValidatingAdmissionPolicySpec,
     /// The requests that the policy is about.
-    pub match_constraints: MatchResources,
-    /// The kind of the objects that the expressions get as `params`.
-    pub param_kind: Option<ParamKind>,
-    pub(crate) match_conditions: Vec<Named>,
-    pub(crate) variables: Vec<Named>,
-    pub(crate) validations: Vec<Validation>,
-    pub(crate) audit_annotations: Vec<AuditAnnotation>,
-    pub(crate) failure_policy: FailurePolicy,
+    pub requests: RequestFilter,
+    pub(crate) expressions: CompiledExpressions,
 }
 
 impl Policy {
@@ -31,26 +31,37 @@ impl Policy {
     ///
     /// # Errors
     /// When a field has a wrong type or value.
-    pub fn read(object: &Json) -> Result<Policy, serde_json::Error> {
-        let spec = Option::<Policy>::deserialize(&object["spec"])?.unwrap_or_default();
-        Ok(Policy { name: name_of(object), ..spec })
+    pub fn read(object: &Json) -> Result<Policy, Problem> {
+        let spec = content::<ValidatingAdmissionPolicy>(object)?.spec;
+        if let FailurePolicy::Unknown(word) = &spec.failure_policy {
+            return Err(Problem::not_supported("spec.failurePolicy", word, &["Fail", "Ignore"]));
+        }
+        for (index, validation) in spec.validations.iter().enumerate() {
+            if let ValidationReason::Unknown(word) = &validation.reason {
+                let reasons = ["Forbidden", "Invalid", "RequestEntityTooLarge", "Unauthorized"];
+                return Err(Problem::not_supported(format!("spec.validations[{index}].reason"), word, &reasons));
+            }
+        }
+        let texts = (spec.match_conditions.iter().map(|condition| &condition.expression))
+            .chain(spec.variables.iter().map(|variable| &variable.expression))
+            .chain(spec.validations.iter().flat_map(|check| [&check.expression, &check.message_expression]))
+            .chain(spec.audit_annotations.iter().map(|annotation| &annotation.value_expression));
+        let expressions = CompiledExpressions::new(texts);
+        let requests = RequestFilter::new("spec.matchConstraints", spec.match_constraints().clone())?;
+        Ok(Policy { name: text(&object["metadata"]["name"]).to_owned(), spec, requests, expressions })
     }
 }
 
 /// A ValidatingAdmissionPolicyBinding.
-#[derive(Debug, Default, Deserialize)]
-#[serde(default, rename_all = "camelCase")]
 pub struct Binding {
     /// The name of the object.
-    #[serde(skip)]
     pub name: String,
-    /// The policy that the binding turns on.
-    pub policy_name: String,
+    /// The spec.
+    pub spec: ValidatingAdmissionPolicyBindingSpec,
     /// Narrows the requests that the policy is about.
-    pub match_resources: MatchResources,
-    /// Selects the parameters.
-    pub param_ref: Option<ParamRef>,
-    pub(crate) validation_actions: Vec<Action>,
+    pub requests: RequestFilter,
+    /// The selector of `paramRef`. The policy runs once for each selected object.
+    pub param_selector: Option<LabelSelector>,
 }
 
 impl Binding {
@@ -58,110 +69,93 @@ impl Binding {
     ///
     /// # Errors
     /// When a field has a wrong type or value.
-    pub fn read(object: &Json) -> Result<Binding, serde_json::Error> {
-        let spec = Option::<Binding>::deserialize(&object["spec"])?.unwrap_or_default();
-        Ok(Binding { name: name_of(object), ..spec })
+    pub fn read(object: &Json) -> Result<Binding, Problem> {
+        let spec = content::<ValidatingAdmissionPolicyBinding>(object)?.spec;
+        let is_unknown =
+            |action: &&ValidationAction| matches!(action, ValidationAction::Unset | ValidationAction::Unknown(_));
+        if let Some(action) = spec.validation_actions.iter().find(is_unknown) {
+            return Err(Problem::not_supported("spec.validationActions", action, &["Audit", "Deny", "Warn"]));
+        }
+        if let ParameterNotFoundAction::Unknown(word) = &spec.param_ref().parameter_not_found_action {
+            return Err(Problem::not_supported("spec.paramRef.parameterNotFoundAction", word, &["Allow", "Deny"]));
+        }
+        let selector = spec.param_ref().selector.as_ref();
+        let param_selector = selector.map(|message| parse_selector("spec.paramRef.selector", message)).transpose()?;
+        let requests = RequestFilter::new("spec.matchResources", spec.match_resources().clone())?;
+        Ok(Binding { name: text(&object["metadata"]["name"]).to_owned(), spec, requests, param_selector })
     }
 }
 
-fn name_of(object: &Json) -> String {
-    minipod_kube_schema::text(&object["metadata"]["name"]).to_owned()
+/// One webhook of a MutatingWebhookConfiguration or a ValidatingWebhookConfiguration.
+pub struct Webhook {
+    /// The webhook's element in the configuration.
+    pub spec: AdmissionWebhook,
+    /// Whether the configuration is a mutating one.
+    pub is_mutating: bool,
+    /// The version of the `AdmissionReview` that the webhook gets, such as `v1`.
+    pub review_version: &'static str,
+    /// The requests that the webhook gets, if it has any rule.
+    pub requests: RequestFilter,
+    pub(crate) expressions: CompiledExpressions,
 }
 
-/// The kind of a policy's parameters.
-#[derive(Debug, Default, Deserialize)]
-#[serde(default, rename_all = "camelCase")]
-pub struct ParamKind {
-    /// For example `v1`.
-    pub api_version: String,
-    /// For example `ConfigMap`.
-    pub kind: String,
+impl Webhook {
+    /// Reads an element of the list `webhooks`.
+    ///
+    /// # Errors
+    /// When a field has a wrong type or value. A wrong `clientConfig` is no error: the call fails, and the webhook's
+    /// `failurePolicy` decides.
+    pub fn read(element: &Json, is_mutating: bool) -> Result<Webhook, Problem> {
+        let (mut spec, mut faults) = (AdmissionWebhook::default(), Vec::new());
+        spec.read(element.clone(), &mut faults);
+        let tolerated = ["clientConfig", "admissionReviewVersions", "sideEffects"];
+        faults.retain(|fault| !tolerated.iter().any(|field| fault.is_within(field)));
+        refuse_faults(&faults)?;
+        let rules = MatchResources {
+            resource_rules: spec.rules.clone(),
+            match_policy: spec.match_policy.clone(),
+            namespace_selector: spec.namespace_selector.clone(),
+            object_selector: spec.object_selector.clone(),
+            ..MatchResources::default()
+        };
+        let requests = RequestFilter::new("webhook", rules)?;
+        let expressions = CompiledExpressions::new(spec.match_conditions.iter().map(|condition| &condition.expression));
+        let review_version = review::version(&spec.admission_review_versions.write()).unwrap_or("v1");
+        Ok(Webhook { spec, is_mutating, review_version, requests, expressions })
+    }
+
+    /// The time limit of a call.
+    pub fn timeout(&self) -> Duration {
+        Duration::from_secs(self.spec.timeout_seconds.and_then(|seconds| seconds.try_into().ok()).unwrap_or(10))
+    }
 }
 
-/// Selects parameters, by name or by labels.
-#[derive(Debug, Default, Deserialize)]
-#[serde(default, rename_all = "camelCase")]
-pub struct ParamRef {
-    /// Empty if there is a selector.
-    pub name: String,
-    /// Empty: the namespace of the request.
-    pub namespace: String,
-    /// The policy runs once for each selected object.
-    pub selector: Option<Selector>,
-    /// Validation requires it.
-    pub parameter_not_found_action: Option<NotFoundAction>,
+fn content<T: KindContent>(object: &Json) -> Result<T, Problem> {
+    let parsed = ParsedContent::<T>::of_json(object.clone());
+    refuse_faults(&parsed.faults).map(|()| parsed.value)
 }
 
-/// Says what happens if a binding selects no parameter.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Deserialize)]
-pub enum NotFoundAction {
-    /// The binding allows the request.
-    Allow,
-    /// The policy's `failurePolicy` decides.
-    Deny,
+fn refuse_faults(faults: &[WrongValue]) -> Result<(), Problem> {
+    faults.first().map_or(Ok(()), |fault| Err(Problem::new(fault.path.clone(), format!("want {}", fault.wanted))))
 }
 
-/// A variable, or one of the `matchConditions` of a policy or a webhook.
-#[derive(Debug, Default, Deserialize)]
-#[serde(default)]
-pub struct Named {
-    pub(crate) name: String,
-    pub(crate) expression: Source,
-}
+/// The expressions of one object, by their texts. Each is compiled at its first use, so a policy that matches no
+/// request costs nothing.
+pub(crate) struct CompiledExpressions(HashMap<String, OnceLock<Result<Expression, String>>>);
 
-#[derive(Debug, Default, Deserialize)]
-#[serde(default, rename_all = "camelCase")]
-pub(crate) struct Validation {
-    pub expression: Source,
-    pub message: String,
-    pub message_expression: Source,
-    pub reason: Reason,
-}
+impl CompiledExpressions {
+    fn new<'a>(texts: impl Iterator<Item = &'a String>) -> CompiledExpressions {
+        CompiledExpressions(texts.map(|text| (text.clone(), OnceLock::new())).collect())
+    }
 
-#[derive(Debug, Default, Deserialize)]
-#[serde(default, rename_all = "camelCase")]
-pub(crate) struct AuditAnnotation {
-    pub key: String,
-    pub value_expression: Source,
-}
-
-#[derive(Debug, Default, Clone, Copy, PartialEq, Eq, Deserialize)]
-pub(crate) enum FailurePolicy {
-    #[default]
-    Fail,
-    Ignore,
-}
-
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Deserialize, Serialize)]
-pub(crate) enum Action {
-    Deny,
-    Warn,
-    Audit,
-}
-
-/// The reason of a denial. Its number is the HTTP code.
-#[derive(Debug, Default, Clone, Copy, Deserialize)]
-pub(crate) enum Reason {
-    Unauthorized = 401,
-    Forbidden = 403,
-    RequestEntityTooLarge = 413,
-    #[default]
-    Invalid = 422,
-}
-
-/// The text of an expression. It is compiled at its first use, so a policy that matches no request costs nothing.
-#[derive(Debug, Default, Deserialize)]
-#[serde(transparent)]
-pub(crate) struct Source {
-    pub text: String,
-    #[serde(skip)]
-    compiled: OnceLock<Result<Expression, String>>,
-}
-
-impl Source {
     /// Call it within `on_large_stack`.
-    pub fn compiled(&self) -> Result<&Expression, String> {
-        let compiled = self.compiled.get_or_init(|| Expression::compile(&self.text));
-        compiled.as_ref().map_err(|why| format!("compilation failed: {why}"))
+    pub fn get(&self, text: &str) -> Result<&Expression, String> {
+        let compiled = self.0.get(text).ok_or("the object has no such expression")?;
+        compiled.get_or_init(|| compile(text)).as_ref().map_err(String::clone)
     }
+}
+
+/// Call it within `on_large_stack`.
+pub(crate) fn compile(text: &str) -> Result<Expression, String> {
+    Expression::compile(text).map_err(|why| format!("compilation failed: {why}"))
 }

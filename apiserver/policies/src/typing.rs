@@ -1,11 +1,12 @@
 //! Says which variables an expression may read, and which result it must have. Call these functions within
 //! `on_large_stack`.
 
+use minipod_api_types::PolicyVariable;
 use minipod_apiserver_cel::{Declaration, Expression};
 use serde::Serialize;
 use serde_json::{Map, Value as Json, json};
 
-use crate::types::{Named, Policy};
+use crate::types::{Policy, compile};
 
 /// The variables that differ from one expression to another.
 #[derive(Clone, Copy)]
@@ -16,7 +17,7 @@ pub(crate) struct Scope<'a> {
     pub params: Option<&'a Json>,
     pub has_authorizer: bool,
     /// The members of `variables`.
-    pub variables: &'a [Named],
+    pub variables: &'a [PolicyVariable],
 }
 
 /// The type that the result of an expression must have.
@@ -33,13 +34,13 @@ impl<'a> Scope<'a> {
         Scope { object: &Json::Null, params: None, has_authorizer: true, variables: &[] };
 
     pub fn of(policy: &'a Policy) -> Scope<'a> {
-        let params = policy.param_kind.as_ref().map(|_| &Json::Null);
-        Scope { params, variables: &policy.variables, ..Scope::OF_WEBHOOK }
+        let params = policy.spec.param_kind.as_ref().map(|_| &Json::Null);
+        Scope { params, variables: &policy.spec.variables, ..Scope::OF_WEBHOOK }
     }
 
     /// Returns the first mistake of an expression.
     pub fn check(self, expression: &Expression, wanted: Wanted) -> Result<(), String> {
-        let members: Map<_, _> = self.variables.iter().map(|one| (one.name.clone(), json!({}))).collect();
+        let members: Map<_, _> = self.variables.iter().map(|variable| (variable.name.clone(), json!({}))).collect();
         let variables = json!({"type": "object", "properties": members});
         let request = request_schema();
         let declared = [
@@ -103,14 +104,14 @@ pub struct ExpressionWarning {
 pub fn type_warnings(policy: &Policy, kinds: &[CheckedKind], params: &Json) -> Vec<ExpressionWarning> {
     let untyped = Scope::of(policy);
     let mut warnings = Vec::new();
-    for (index, validation) in policy.validations.iter().enumerate() {
+    for (index, validation) in policy.spec.validations.iter().enumerate() {
         for (field, source) in
             [("expression", &validation.expression), ("messageExpression", &validation.message_expression)]
         {
-            let Ok(expression) = source.compiled() else { continue };
+            let Ok(expression) = compile(source) else { continue };
             let mistake = |kind: &CheckedKind| {
                 let scope = Scope { object: &kind.schema, params: untyped.params.map(|_| params), ..untyped };
-                scope.check(expression, Wanted::Any).err().map(|why| format!("{}: {why}", kind.name))
+                scope.check(&expression, Wanted::Any).err().map(|why| format!("{}: {why}", kind.name))
             };
             let mistakes: Vec<String> = kinds.iter().filter_map(mistake).collect();
             if !mistakes.is_empty() {

@@ -1,18 +1,19 @@
 //! Finds the problems of a policy or a binding that a client writes.
 
+use minipod_api_types::{
+    MatchResources, ParamKind, ParamRef, ParameterNotFoundAction, PolicyValidation,
+    ValidatingAdmissionPolicyBindingSpec, ValidationAction,
+};
 use minipod_apiserver_cel::on_large_stack;
-use minipod_kube_schema::admission_policy::{enforce, is_dormant};
 use minipod_proto::{
     Kind, names,
     problem::{Problem, Reason},
-    v1::Document,
 };
 use serde_json::Value as Json;
 
 use crate::{
     checks::{Found, label_with_letter, new_problems},
-    rules::MatchResources,
-    types::{Action, Binding, ParamKind, ParamRef, Policy, Validation},
+    types::{Binding, Policy},
     typing::{Scope, Wanted},
 };
 
@@ -24,56 +25,47 @@ const MAX_VALUE_EXPRESSION_BYTES: usize = 5 << 10;
 const RESERVED: &str = "as break const continue else false for function if import in let loop namespace null package \
     return true var void while";
 
-/// Gives a policy or a binding its effect. An invalid one, which an earlier release has stored without effect, stays
-/// without it. `old` is the stored object of an update.
-pub fn prepare(old: Option<&Document>, new: &mut Document) {
-    if is_dormant(new) && (old.is_some_and(|old| !is_dormant(old)) || validate(None, new).is_empty()) {
-        enforce(new);
-    }
-}
-
-/// The problems of a policy or a binding. An update may keep the problems of an `old` object that is in effect.
-pub fn validate(old: Option<&Document>, new: &Document) -> Vec<Problem> {
-    let is_policy = new.kind_of() == Some(Kind::ValidatingAdmissionPolicy);
-    let find = |json: &Json| {
+/// The problems of a policy or a binding, which is given as the JSON of the whole object. An update may keep the
+/// problems of `old`.
+pub fn validate(old: Option<&Json>, new: &Json) -> Vec<Problem> {
+    let is_policy = new["kind"] == Kind::ValidatingAdmissionPolicy.name();
+    new_problems(old, new, |json| {
         let mut found = Found::default();
         let read = if is_policy {
-            let policy = Policy::read(json).map_err(|error| error.to_string());
-            policy.and_then(|policy| on_large_stack(|| found.policy(&policy)))
+            Policy::read(json).and_then(|policy| {
+                on_large_stack(|| found.policy(&policy))
+                    .map_err(|why| Problem::with_reason("spec", Reason::Invalid, why))
+            })
         } else {
-            Binding::read(json).map(|binding| found.binding(&binding)).map_err(|error| error.to_string())
+            Binding::read(json).map(|binding| found.binding(&binding.spec))
         };
-        match read {
-            Ok(()) => found.0,
-            Err(why) => vec![Problem::with_reason("spec", Reason::Invalid, why)],
-        }
-    };
-    let old = old.filter(|old| !is_dormant(old)).map(Document::to_json);
-    new_problems(old.as_ref(), &new.to_json(), find)
+        read.map_or_else(|problem| vec![problem], |()| found.0)
+    })
 }
 
 impl Found {
     fn policy(&mut self, policy: &Policy) {
-        let has_rules = !policy.match_constraints.resource_rules.is_empty();
+        let spec = &policy.spec;
+        let has_rules = !spec.match_constraints().resource_rules.is_empty();
         self.require("spec.matchConstraints.resourceRules".into(), has_rules, "say which requests the policy checks");
-        self.match_resources("spec.matchConstraints", &policy.match_constraints);
-        if let Some(kind) = &policy.param_kind {
+        self.match_resources("spec.matchConstraints", spec.match_constraints());
+        if let Some(kind) = &spec.param_kind {
             self.param_kind(kind);
         }
         let scope = Scope::of(policy);
-        self.conditions("spec.matchConditions", &policy.match_conditions, scope);
+        self.conditions("spec.matchConditions", &spec.match_conditions, scope);
         let path_of = |index: usize| format!("spec.variables[{index}].name");
-        self.keys(policy.variables.iter().map(|one| &one.name), path_of, identifier);
-        for (index, one) in policy.variables.iter().enumerate() {
-            let earlier = Scope { variables: &policy.variables[..index], ..scope };
-            self.expression(format!("spec.variables[{index}].expression"), &one.expression, earlier, Wanted::Any);
+        self.keys(spec.variables.iter().map(|variable| &variable.name), path_of, identifier);
+        for (index, variable) in spec.variables.iter().enumerate() {
+            let earlier = Scope { variables: &spec.variables[..index], ..scope };
+            self.expression(format!("spec.variables[{index}].expression"), &variable.expression, earlier, Wanted::Any);
         }
-        let has_work = !policy.validations.is_empty() || !policy.audit_annotations.is_empty();
+        let has_work = !spec.validations.is_empty() || !spec.audit_annotations.is_empty();
         for field in ["spec.validations", "spec.auditAnnotations"] {
             self.require(field.into(), has_work, "validations or auditAnnotations must contain at least one item");
         }
-        for (index, one) in policy.validations.iter().enumerate() {
-            self.validation(&format!("spec.validations[{index}]"), one, scope);
+        for (index, validation) in spec.validations.iter().enumerate() {
+            self.validation(&format!("spec.validations[{index}]"), validation, scope);
         }
         self.audit_annotations(policy, scope);
     }
@@ -90,10 +82,10 @@ impl Found {
         });
     }
 
-    fn validation(&mut self, path: &str, validation: &Validation, scope: Scope) {
-        let Validation { expression, message, message_expression, .. } = validation;
+    fn validation(&mut self, path: &str, validation: &PolicyValidation, scope: Scope) {
+        let PolicyValidation { expression, message, message_expression, .. } = validation;
         self.expression(format!("{path}.expression"), expression, scope, Wanted::Bool);
-        if !message_expression.text.is_empty() {
+        if !message_expression.is_empty() {
             let scope = Scope { has_authorizer: false, ..scope };
             self.expression(format!("{path}.messageExpression"), message_expression, scope, Wanted::Text);
         }
@@ -105,30 +97,30 @@ impl Found {
     }
 
     fn audit_annotations(&mut self, policy: &Policy, scope: Scope) {
-        let all = &policy.audit_annotations;
+        let all = &policy.spec.audit_annotations;
         if all.len() > MAX_ANNOTATIONS {
             let why = format!("must not have more than {MAX_ANNOTATIONS} auditAnnotations");
             self.add(Problem::invalid("spec.auditAnnotations", all.len(), why));
         }
         let path_of = |index: usize| format!("spec.auditAnnotations[{index}].key");
-        self.keys(all.iter().map(|one| &one.key), path_of, names::label_value);
-        for (index, one) in all.iter().enumerate() {
+        self.keys(all.iter().map(|annotation| &annotation.key), path_of, names::label_value);
+        for (index, annotation) in all.iter().enumerate() {
             let path = format!("spec.auditAnnotations[{index}].valueExpression");
-            if one.value_expression.text.trim().len() > MAX_VALUE_EXPRESSION_BYTES {
+            if annotation.value_expression.trim().len() > MAX_VALUE_EXPRESSION_BYTES {
                 self.add(Problem::required(path, format!("must not exceed {MAX_VALUE_EXPRESSION_BYTES} bytes")));
             } else {
-                self.expression(path, &one.value_expression, scope, Wanted::Text);
+                self.expression(path, &annotation.value_expression, scope, Wanted::Text);
             }
         }
     }
 
-    fn binding(&mut self, binding: &Binding) {
+    fn binding(&mut self, binding: &ValidatingAdmissionPolicyBindingSpec) {
         const ACTIONS: &str = "spec.validationActions";
         self.name("spec.policyName".into(), &binding.policy_name, names::dns_subdomain);
-        self.match_resources("spec.matchResources", &binding.match_resources);
+        self.match_resources("spec.matchResources", binding.match_resources());
         let actions = &binding.validation_actions;
         self.require(ACTIONS.into(), !actions.is_empty(), "want Deny, Warn or Audit");
-        if actions.contains(&Action::Deny) && actions.contains(&Action::Warn) {
+        if actions.contains(&ValidationAction::Deny) && actions.contains(&ValidationAction::Warn) {
             self.add(Problem::invalid(ACTIONS, actions, "must not contain both Deny and Warn"));
         }
         for (index, action) in actions.iter().enumerate() {
@@ -142,7 +134,7 @@ impl Found {
     }
 
     fn param_ref(&mut self, reference: &ParamRef) {
-        let has_action = reference.parameter_not_found_action.is_some();
+        let has_action = reference.parameter_not_found_action != ParameterNotFoundAction::Unset;
         self.require("spec.paramRef.parameterNotFoundAction".into(), has_action, "want Allow or Deny");
         match (reference.name.as_str(), &reference.selector) {
             ("", None) => self.add(Problem::required("spec.paramRef", "one of name or selector must be specified")),
@@ -169,7 +161,7 @@ impl Found {
 
 fn identifier(name: &str) -> names::Check {
     let has_start = name.starts_with(|first: char| !first.is_ascii_digit());
-    let has_form = has_start && name.chars().all(|one| one == '_' || one.is_ascii_alphanumeric());
+    let has_form = has_start && name.chars().all(|letter| letter == '_' || letter.is_ascii_alphanumeric());
     if has_form && !RESERVED.split(' ').any(|word| word == name) {
         return Ok(());
     }

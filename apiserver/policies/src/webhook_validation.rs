@@ -1,89 +1,53 @@
 //! Finds the problems of a MutatingWebhookConfiguration or a ValidatingWebhookConfiguration that a client writes.
 
+use minipod_api_types::{
+    AdmissionWebhook, MutatingWebhookConfiguration, ParsedContent, ServiceReference, WebhookClientConfig,
+};
 use minipod_apiserver_cel::on_large_stack;
 use minipod_kube_schema::review;
 use minipod_proto::{
     names,
     problem::{Problem, Reason},
-    selector::LabelSelector,
-    v1::{self, Document},
 };
-use serde::Deserialize;
 use serde_json::{Value as Json, json};
 
 use crate::{
     checks::{Found, label_with_letter, new_problems},
-    rules::Rule,
-    types::Named,
+    rules::parse_selector,
     typing::Scope,
 };
 
 /// A webhook must be safe to call for a dry run.
 const SIDE_EFFECTS: [&str; 2] = ["None", "NoneOnDryRun"];
 
-#[derive(Default, Deserialize)]
-#[serde(default)]
-struct Configuration {
-    webhooks: Vec<Webhook>,
-}
-
-#[derive(Default, Deserialize)]
-#[serde(default, rename_all = "camelCase")]
-struct Webhook {
-    name: String,
-    client_config: ClientConfig,
-    rules: Vec<Rule>,
-    side_effects: String,
-    timeout_seconds: Option<i64>,
-    admission_review_versions: Vec<String>,
-    match_conditions: Vec<Named>,
-    namespace_selector: v1::LabelSelector,
-    object_selector: v1::LabelSelector,
-}
-
-#[derive(Default, Deserialize)]
-#[serde(default)]
-struct ClientConfig {
-    url: Option<String>,
-    service: Option<Service>,
-}
-
-#[derive(Default, Deserialize)]
-#[serde(default)]
-struct Service {
-    namespace: String,
-    name: String,
-    path: String,
-    port: Option<i64>,
-}
-
-/// The problems of a webhook configuration. An update may keep the problems of the stored object `old`.
-pub fn validate_webhooks(old: Option<&Document>, new: &Document) -> Vec<Problem> {
-    let find = |json: &Json| {
+/// The problems of a webhook configuration, which is given as the JSON of the whole object. An update may keep the
+/// problems of the stored object `old`.
+pub fn validate_webhooks(old: Option<&Json>, new: &Json) -> Vec<Problem> {
+    new_problems(old, new, |json| {
         let mut found = Found::default();
-        let read = Configuration::deserialize(json).map_err(|error| error.to_string());
-        match read.and_then(|configuration| on_large_stack(|| found.webhooks(&configuration.webhooks))) {
+        // Both kinds have the same content, and the schema has checked its types.
+        let configuration = ParsedContent::<MutatingWebhookConfiguration>::of_json(json.clone()).value;
+        match on_large_stack(|| found.webhooks(&configuration.webhooks)) {
             Ok(()) => found.0,
             Err(why) => vec![Problem::with_reason("webhooks", Reason::Invalid, why)],
         }
-    };
-    new_problems(old.map(Document::to_json).as_ref(), &new.to_json(), find)
+    })
 }
 
 impl Found {
-    fn webhooks(&mut self, webhooks: &[Webhook]) {
-        self.keys(webhooks.iter().map(|one| &one.name), |index| format!("webhooks[{index}].name"), domain);
+    fn webhooks(&mut self, webhooks: &[AdmissionWebhook]) {
+        self.keys(webhooks.iter().map(|webhook| &webhook.name), |index| format!("webhooks[{index}].name"), domain);
         for (index, webhook) in webhooks.iter().enumerate() {
             self.webhook(&format!("webhooks[{index}]"), webhook);
         }
     }
 
-    fn webhook(&mut self, path: &str, webhook: &Webhook) {
+    fn webhook(&mut self, path: &str, webhook: &AdmissionWebhook) {
         for (index, rule) in webhook.rules.iter().enumerate() {
             self.rule(&format!("{path}.rules[{index}]"), rule);
         }
-        if !SIDE_EFFECTS.contains(&webhook.side_effects.as_str()) {
-            self.add(Problem::not_supported(format!("{path}.sideEffects"), &webhook.side_effects, &SIDE_EFFECTS));
+        if !SIDE_EFFECTS.contains(&webhook.side_effects()) {
+            self.add(Problem::not_supported(format!("{path}.sideEffects"), webhook.side_effects(), &SIDE_EFFECTS));
         }
         if let Some(seconds) = webhook.timeout_seconds.filter(|seconds| !(1..=30).contains(seconds)) {
             self.add(Problem::invalid(format!("{path}.timeoutSeconds"), seconds, "must be between 1 and 30 seconds"));
@@ -91,8 +55,8 @@ impl Found {
         for (field, selector) in
             [("namespaceSelector", &webhook.namespace_selector), ("objectSelector", &webhook.object_selector)]
         {
-            if let Err(why) = LabelSelector::from_message(selector) {
-                self.add(Problem::invalid(format!("{path}.{field}"), selector, why));
+            if let Err(problem) = parse_selector(&format!("{path}.{field}"), selector) {
+                self.add(problem);
             }
         }
         self.client_config(&format!("{path}.clientConfig"), &webhook.client_config);
@@ -107,7 +71,7 @@ impl Found {
         }
     }
 
-    fn client_config(&mut self, path: &str, config: &ClientConfig) {
+    fn client_config(&mut self, path: &str, config: &WebhookClientConfig) {
         match (&config.url, &config.service) {
             (Some(url), None) => {
                 if let Err(why) = https_url(url) {
@@ -119,14 +83,14 @@ impl Found {
         }
     }
 
-    fn service(&mut self, path: &str, service: &Service) {
+    fn service(&mut self, path: &str, service: &ServiceReference) {
         self.require(format!("{path}.name"), !service.name.is_empty(), "want the name of a Service");
         self.require(format!("{path}.namespace"), !service.namespace.is_empty(), "want the namespace of the Service");
         if let Some(port) = service.port.filter(|port| !(1..=65_535).contains(port)) {
             self.add(Problem::invalid(format!("{path}.port"), port, "must be between 1 and 65535, inclusive"));
         }
-        if let Err(why) = url_path(&service.path) {
-            self.add(Problem::invalid(format!("{path}.path"), &service.path, why));
+        if let Err(why) = url_path(service.path()) {
+            self.add(Problem::invalid(format!("{path}.path"), service.path(), why));
         }
     }
 }

@@ -3,26 +3,24 @@
 
 use std::sync::Arc;
 
+use minipod_api_types::{ParameterNotFoundAction, dormant};
 use minipod_apiserver_cache::Filter;
 use minipod_apiserver_cel::{AccessRequest, Decision, on_large_stack};
 use minipod_apiserver_http::notes;
-use minipod_apiserver_policies::{
-    AUDIT_KEY, Binding, Denial, Input, MatchResources, NotFoundAction, ParamRef, Policy, Verdict,
-};
+use minipod_apiserver_policies::{AUDIT_KEY, Binding, Denial, Input, Policy, Verdict};
 use minipod_apiserver_storage::{error::ApiError, keys};
 use minipod_identity::{User, rbac, user};
-use minipod_kube_schema::admission_policy::is_dormant;
 use minipod_proto::{Kind, v1::Object};
 use serde_json::Value as Json;
 
-use super::{EXEMPT, Extensions, Payload, review::forbidden, run_blocking};
+use super::{EXEMPT, Extensions, Payload, review::forbidden, run_blocking, webhook_rules::wanted_resource};
 use crate::{
     request::WriteRequest,
     resource::{ApiResource, CustomVersion},
 };
 
 /// A policy and one of its bindings, whose rules both match a request.
-struct BoundPolicy {
+pub(super) struct BoundPolicy {
     policy: Arc<Policy>,
     binding: Arc<Binding>,
     /// The version in which the policy wants the object.
@@ -38,11 +36,6 @@ struct Evaluation {
 }
 
 impl Extensions {
-    /// Whether the rules of any bound policy may match a request.
-    pub(super) fn has_policies(&self, request: &WriteRequest) -> bool {
-        !self.bound_policies(request, None).is_empty()
-    }
-
     /// Runs the policies that match a request.
     pub(crate) async fn check_policies(
         &self,
@@ -63,9 +56,9 @@ impl Extensions {
             return Ok(());
         }
         let labels = self.namespace_labels(object).await?;
-        let states: Vec<_> = payload.states().into_iter().flatten().map(|it| &it.meta().labels).collect();
+        let states = payload.labels();
         all.retain(|BoundPolicy { policy, binding, .. }| {
-            [&policy.match_constraints, &binding.match_resources].iter().all(|it| it.selects(labels.as_ref(), &states))
+            [&policy.requests, &binding.requests].iter().all(|filter| filter.selects(labels.as_ref(), &states))
         });
         if all.is_empty() {
             return Ok(());
@@ -92,7 +85,7 @@ impl Extensions {
     }
 
     /// The bindings whose rules match a request, with their policies. `name` is the name of the object, if it is known.
-    fn bound_policies(&self, request: &WriteRequest, name: Option<&str>) -> Vec<BoundPolicy> {
+    pub(super) fn bound_policies(&self, request: &WriteRequest, name: Option<&str>) -> Vec<BoundPolicy> {
         let cache = &self.registry.cache;
         let mut bindings = cache.all(Kind::ValidatingAdmissionPolicyBinding);
         if bindings.is_empty() || EXEMPT.contains(&request.resource.kind()) {
@@ -100,24 +93,16 @@ impl Extensions {
         }
         let mut policies = cache.all(Kind::ValidatingAdmissionPolicy);
         for entries in [&mut bindings, &mut policies] {
-            entries.retain(|entry| !entry.object.as_document().is_some_and(is_dormant));
+            entries.retain(|entry| dormant::is_enforced(entry.object.meta()));
         }
-        let versions = request.resource.with_equivalents();
-        let matching = |rules: &MatchResources| {
-            rules.matching_version(versions.iter().map(|resource| request.attributes(resource, name)))
-        };
         let bindings = self.bindings.of_all(&bindings, |json| Binding::read(json).ok());
         let mut all = Vec::new();
         for policy in self.policies.of_all(&policies, |json| Policy::read(json).ok()) {
-            let Some(position) = matching(&policy.match_constraints) else { continue };
-            for binding in &bindings {
-                if binding.policy_name == policy.name && matching(&binding.match_resources).is_some() {
-                    let binding = Arc::clone(binding);
-                    all.push(BoundPolicy {
-                        policy: Arc::clone(&policy),
-                        binding,
-                        resource: versions[position].clone(),
-                    });
+            let Some(resource) = wanted_resource(&policy.requests, request, name) else { continue };
+            for binding in bindings.iter().filter(|binding| binding.spec.policy_name == policy.name) {
+                if wanted_resource(&binding.requests, request, name).is_some() {
+                    let (policy, binding) = (Arc::clone(&policy), Arc::clone(binding));
+                    all.push(BoundPolicy { policy, binding, resource: resource.clone() });
                 }
             }
         }
@@ -126,12 +111,13 @@ impl Extensions {
 
     /// The values of `params`. `namespace` is that of the request.
     async fn params(&self, bound: &BoundPolicy, namespace: &str) -> Result<Vec<Json>, String> {
-        let (Some(wanted), Some(reference)) = (&bound.policy.param_kind, &bound.binding.param_ref) else {
+        let (Some(wanted), Some(reference)) = (&bound.policy.spec.param_kind, &bound.binding.spec.param_ref) else {
             return Ok(vec![Json::Null]);
         };
         let built_in = Kind::from_name(&wanted.kind).filter(|kind| kind.api_version() == wanted.api_version);
-        let is_wanted =
-            |it: &CustomVersion| it.definition.kind() == wanted.kind && it.version().api_version == wanted.api_version;
+        let is_wanted = |served: &CustomVersion| {
+            served.definition.kind() == wanted.kind && served.version().api_version == wanted.api_version
+        };
         let served = if built_in.is_some() { None } else { self.custom_versions().into_iter().find(is_wanted) };
         let Some(kind) = built_in.or(served.as_ref().map(|_| Kind::Custom)) else {
             let name = format!("{}, Kind={}", wanted.api_version, wanted.kind);
@@ -153,9 +139,9 @@ impl Extensions {
             (true, "") => namespace,
             (true, named) => named,
         };
-        let found = self.find_params(kind, served.as_ref(), namespace, reference).await;
+        let found = self.find_params(kind, served.as_ref(), namespace, &bound.binding).await;
         let found = found.map_err(|error| failed(&error.to_string()))?;
-        if found.is_empty() && reference.parameter_not_found_action == Some(NotFoundAction::Deny) {
+        if found.is_empty() && reference.parameter_not_found_action == ParameterNotFoundAction::Deny {
             return Err(failed("no params found for policy binding with `Deny` parameterNotFoundAction"));
         }
         Ok(found.iter().map(Object::to_json).collect())
@@ -166,19 +152,17 @@ impl Extensions {
         kind: Kind,
         served: Option<&CustomVersion>,
         namespace: &str,
-        reference: &ParamRef,
+        binding: &Binding,
     ) -> Result<Vec<Object>, ApiError> {
         let cache = &self.registry.cache;
         let collection = served.map(CustomVersion::key_prefix).unwrap_or_default();
-        let entries = match (&reference.selector, served) {
-            (Some(selector), _) => {
-                let labels = selector.0.clone();
+        let name = &binding.spec.param_ref().name;
+        let entries = match (binding.param_selector.clone(), served) {
+            (Some(labels), _) => {
                 cache.list(kind, &Filter { collection, labels, ..Filter::parse(kind, namespace, "", "")? }).0
             }
-            (None, Some(_)) => {
-                Vec::from_iter(cache.get(kind, &keys::custom_key(&collection, namespace, &reference.name)?))
-            }
-            (None, None) => Vec::from_iter(cache.get(kind, &keys::object_key(kind, namespace, &reference.name)?)),
+            (None, Some(_)) => Vec::from_iter(cache.get(kind, &keys::custom_key(&collection, namespace, name)?)),
+            (None, None) => Vec::from_iter(cache.get(kind, &keys::object_key(kind, namespace, name)?)),
         };
         let mut objects: Vec<Object> = entries.iter().map(|entry| Object::clone(&entry.object)).collect();
         if let Some(served) = served {

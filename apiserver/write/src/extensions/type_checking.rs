@@ -2,11 +2,11 @@
 //! result into the policy's status. The warnings refuse nothing, because a definition may change later.
 
 use minipod_apiserver_cel::on_large_stack;
-use minipod_apiserver_kinds::set_status;
+use minipod_apiserver_kinds::ObjectDraft;
 use minipod_apiserver_policies::{CheckedKind, Policy, type_warnings};
 use minipod_apiserver_storage::error::ApiError;
-use minipod_kube_schema::{elements, inlined};
-use minipod_proto::{Kind, v1::Document};
+use minipod_kube_schema::inlined;
+use minipod_proto::Kind;
 use serde_json::{Value as Json, json};
 
 use super::{Extensions, run_blocking};
@@ -17,12 +17,14 @@ const MAX_KINDS: usize = 10;
 
 impl Extensions {
     /// Sets `status.typeChecking` and `status.observedGeneration` of a valid policy.
-    pub(crate) async fn check_types(&self, document: &mut Document) -> Result<(), ApiError> {
+    pub(crate) async fn check_types(&self, document: &mut ObjectDraft) -> Result<(), ApiError> {
         let mut json = document.to_json();
         let Ok(policy) = Policy::read(&json) else { return Ok(()) };
         let built_in = Kind::ALL.into_iter().flat_map(|kind| ApiResource::from(kind).with_equivalents());
         let served: Vec<_> = built_in.chain(self.custom_versions().into_iter().map(ApiResource::Custom)).collect();
-        let named = served.iter().filter(|it| policy.match_constraints.names(it.group(), it.version(), it.plural()));
+        let named = served
+            .iter()
+            .filter(|resource| policy.requests.names(resource.group(), resource.version(), resource.plural()));
         let kinds: Vec<CheckedKind> = named
             .take(MAX_KINDS)
             .map(|resource| CheckedKind {
@@ -30,8 +32,10 @@ impl Extensions {
                 schema: self.schema_of(resource),
             })
             .collect();
-        let params = policy.param_kind.as_ref().and_then(|wanted| {
-            served.iter().find(|it| it.api_version() == wanted.api_version && it.kind_name() == wanted.kind)
+        let params = policy.spec.param_kind.as_ref().and_then(|wanted| {
+            served
+                .iter()
+                .find(|resource| resource.api_version() == wanted.api_version && resource.kind_name() == wanted.kind)
         });
         let params = params.map(|resource| self.schema_of(resource)).unwrap_or_default();
         let warnings = run_blocking(move || on_large_stack(|| type_warnings(&policy, &kinds, &params))).await?;
@@ -39,7 +43,7 @@ impl Extensions {
         let mut status = json["status"].take();
         status["observedGeneration"] = document.meta().generation.into();
         status["typeChecking"] = json!({"expressionWarnings": warnings});
-        set_status(document, status);
+        document.set_status(status);
         Ok(())
     }
 
@@ -48,10 +52,7 @@ impl Extensions {
         let Some(custom) = resource.custom() else {
             return resource.built_in_schema().map(inlined::of_built_in).unwrap_or_default();
         };
-        let stored = self.registry.cache.get(Kind::CustomResourceDefinition, &custom.name());
-        let definition = stored.map(|entry| entry.object.to_json()).unwrap_or_default();
-        let version = elements(&definition["spec"]["versions"]).iter().find(|it| it["name"] == resource.version());
-        let schema = version.map(|it| &it["schema"]["openAPIV3Schema"]).filter(|it| it["properties"].is_object());
-        schema.cloned().map(inlined::with_common_fields).unwrap_or_default()
+        let schema = self.stored_schema(custom).filter(|schema| schema["properties"].is_object());
+        schema.map(inlined::with_common_fields).unwrap_or_default()
     }
 }

@@ -6,13 +6,12 @@ use std::{
     time::{Duration, Instant},
 };
 
+use minipod_api_types::FailurePolicy;
 use minipod_apiserver_http::notes;
+use minipod_apiserver_policies::Webhook;
 use minipod_component_base::metrics::Registry;
 
-use super::{
-    webhook_response::Response,
-    webhook_rules::{FailurePolicy, Webhook},
-};
+use super::webhook_response::AdmissionResponse;
 use crate::request::Operation;
 
 const DURATIONS_S: &[f64] = &[0.005, 0.025, 0.1, 0.5, 1.0, 2.5, 10.0, 25.0];
@@ -30,12 +29,18 @@ impl WebhookMetrics {
     }
 
     /// Records a call. `response` is `None` if the call has failed.
-    pub fn record(&self, webhook: &Webhook, operation: Operation, response: Option<&Response>, elapsed: Duration) {
-        let name = ("name", self.label_of(&webhook.name));
+    pub fn record(
+        &self,
+        webhook: &Webhook,
+        operation: Operation,
+        response: Option<&AdmissionResponse>,
+        elapsed: Duration,
+    ) {
+        let name = ("name", self.label_of(&webhook.spec.name));
         let kind = ("type", if webhook.is_mutating { "admit" } else { "validating" });
         let operation = ("operation", operation.name());
-        let fails_open = response.is_none() && webhook.failure_policy == FailurePolicy::Ignore;
-        let code = response.map_or(503, Response::code);
+        let fails_open = response.is_none() && webhook.spec.failure_policy == FailurePolicy::Ignore;
+        let code = response.map_or(503, AdmissionResponse::code);
         let is_rejected = code != 200 && !fails_open;
         let rejected = ("rejected", if is_rejected { "true" } else { "false" });
         let code = code.to_string();

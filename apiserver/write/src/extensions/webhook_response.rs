@@ -2,15 +2,18 @@
 
 use std::collections::BTreeMap;
 
+use minipod_apiserver_policies::Webhook;
 use minipod_apiserver_storage::error::{ApiError, Denial};
 use minipod_proto::base64;
 use serde::{Deserialize, Serialize};
-use serde_json::Value as Json;
+use serde_json::{Value as Json, json};
+
+use super::review::without_unset;
 
 /// Kubernetes' `AdmissionResponse`.
 #[derive(Deserialize)]
 #[serde(rename_all = "camelCase")]
-pub(super) struct Response {
+pub(super) struct AdmissionResponse {
     allowed: Option<bool>,
     status: Option<Status>,
     /// A JSON patch, in base64.
@@ -35,17 +38,11 @@ struct Status {
 #[derive(Default, Deserialize, Serialize)]
 #[serde(default, rename_all = "camelCase")]
 struct Details {
-    #[serde(skip_serializing_if = "Option::is_none")]
     name: Option<String>,
-    #[serde(skip_serializing_if = "Option::is_none")]
     group: Option<String>,
-    #[serde(skip_serializing_if = "Option::is_none")]
     kind: Option<String>,
-    #[serde(skip_serializing_if = "Option::is_none")]
     uid: Option<String>,
-    #[serde(skip_serializing_if = "Option::is_none")]
     causes: Option<Vec<BTreeMap<String, Option<String>>>>,
-    #[serde(skip_serializing_if = "Option::is_none")]
     retry_after_seconds: Option<i32>,
 }
 
@@ -59,7 +56,17 @@ pub(super) enum Patches {
     Ignored,
 }
 
-impl Response {
+impl Patches {
+    pub fn of(webhook: &Webhook) -> Patches {
+        match webhook.review_version {
+            _ if webhook.is_mutating => Patches::Allowed,
+            "v1beta1" => Patches::Ignored,
+            _ => Patches::Refused,
+        }
+    }
+}
+
+impl AdmissionResponse {
     /// The HTTP code of a denial, or 200.
     pub fn code(&self) -> u16 {
         let given = self.status.as_ref().and_then(|status| u16::try_from(status.code.as_u64()?).ok());
@@ -100,7 +107,7 @@ impl Response {
             "" => format!(": {reason}"),
             message => format!(": {message:.20000}"),
         };
-        let details = Details::deserialize(details).ok().and_then(|details| serde_json::to_string(&details).ok());
+        let details = Details::deserialize(details).map(|details| without_unset(json!(details)).to_string());
         Some(ApiError::Denied(Box::new(Denial {
             code,
             reason,
@@ -112,8 +119,6 @@ impl Response {
 
 #[cfg(test)]
 mod tests {
-    use serde_json::json;
-
     use super::*;
 
     #[test]
@@ -128,7 +133,7 @@ mod tests {
                 json!([422, "Invalid", ": no", details.to_string()]),
             ),
         ] {
-            let response = Response::deserialize(json!({"status": status})).expect("a response");
+            let response = AdmissionResponse::deserialize(json!({"status": status})).expect("a response");
             let Some(ApiError::Denied(denial)) = response.denial("w") else { panic!("{status} is no denial") };
             let ending = denial.message.strip_prefix("admission webhook \"w\" denied the request");
             assert_eq!(json!([denial.code, denial.reason, ending, denial.details_json]), want);
@@ -147,7 +152,7 @@ mod tests {
             ("{}", "JSONPatch", Patches::Allowed, None),
         ] {
             let response = json!({"allowed": true, "patch": base64::encode(patch.as_bytes()), "patchType": patch_type});
-            let operations = Response::deserialize(response).expect("a response").operations(patches);
+            let operations = AdmissionResponse::deserialize(response).expect("a response").operations(patches);
             assert_eq!(operations.ok().map(|all| all.len()), want, "{patch} {patch_type}");
         }
     }

@@ -1,103 +1,38 @@
-//! Reads the configurations of admission webhooks, and decides which webhooks get a request.
+//! Decides which webhooks get a request.
 
-use std::{sync::Arc, time::Duration};
+use std::sync::Arc;
 
-use minipod_apiserver_policies::{Labels, MatchPolicy, Named, Rule, Selector};
-use minipod_kube_schema::{elements, review};
-use minipod_proto::{Kind, v1::Object};
-use serde::Deserialize;
+use minipod_apiserver_policies::{RequestFilter, Webhook};
+use minipod_kube_schema::elements;
+use minipod_proto::Kind;
 use serde_json::Value as Json;
 
-use super::{EXEMPT, Extensions, webhook_response::Patches};
+use super::{EXEMPT, Extensions};
 use crate::{request::WriteRequest, resource::ApiResource};
 
 pub(super) const MUTATING: Kind = Kind::MutatingWebhookConfiguration;
 pub(super) const VALIDATING: Kind = Kind::ValidatingWebhookConfiguration;
 
-/// One webhook of a configuration.
-#[derive(Default, Deserialize)]
-#[serde(default, rename_all = "camelCase")]
-pub(super) struct Webhook {
-    pub name: String,
-    pub client_config: Json,
-    pub match_conditions: Vec<Named>,
-    pub failure_policy: FailurePolicy,
-    pub reinvocation_policy: ReinvocationPolicy,
-    #[serde(skip)]
-    pub is_mutating: bool,
-    admission_review_versions: Json,
-    timeout_seconds: Option<i64>,
-    rules: Vec<Rule>,
-    match_policy: MatchPolicy,
-    namespace_selector: Selector,
-    object_selector: Selector,
+/// The webhooks of a configuration that can be read and have a rule.
+fn read_all(configuration: &Json) -> Option<Vec<Arc<Webhook>>> {
+    let read = |json: &Json| {
+        let webhook = Webhook::read(json, configuration["kind"] == MUTATING.name());
+        webhook.inspect_err(|error| tracing::error!(%error, webhook = %json["name"], "a webhook cannot be read")).ok()
+    };
+    let webhooks = elements(&configuration["webhooks"]).iter().filter_map(read);
+    Some(webhooks.filter(|webhook| !webhook.spec.rules.is_empty()).map(Arc::new).collect())
 }
 
-/// Says what happens to a request if its webhook gives no valid answer.
-#[derive(Default, PartialEq, Deserialize)]
-pub(super) enum FailurePolicy {
-    Ignore,
-    #[default]
-    #[serde(other)]
-    Fail,
-}
-
-/// Says whether a mutating webhook is called again after a later one has changed the object.
-#[derive(Default, PartialEq, Deserialize)]
-pub(super) enum ReinvocationPolicy {
-    IfNeeded,
-    #[default]
-    #[serde(other)]
-    Never,
-}
-
-impl Webhook {
-    fn read_all(configuration: &Json) -> Option<Vec<Arc<Webhook>>> {
-        let is_mutating = configuration["kind"] == MUTATING.name();
-        let read = |json: &Json| {
-            let webhook = Webhook::deserialize(json).map(|webhook| Webhook { is_mutating, ..webhook });
-            webhook
-                .inspect_err(|error| tracing::error!(%error, webhook = %json["name"], "a webhook cannot be read"))
-                .ok()
-        };
-        Some(elements(&configuration["webhooks"]).iter().filter_map(read).map(Arc::new).collect())
-    }
-
-    /// The `apiVersion` of the `AdmissionReview` that the webhook gets.
-    pub fn review_api_version(&self) -> String {
-        format!("admission.k8s.io/{}", review::version(&self.admission_review_versions).unwrap_or("v1"))
-    }
-
-    pub fn patches(&self) -> Patches {
-        match review::version(&self.admission_review_versions) {
-            _ if self.is_mutating => Patches::Allowed,
-            Some("v1beta1") => Patches::Ignored,
-            _ => Patches::Refused,
-        }
-    }
-
-    pub fn timeout(&self) -> Duration {
-        Duration::from_secs(self.timeout_seconds.and_then(|seconds| seconds.try_into().ok()).unwrap_or(10))
-    }
-
-    /// The version in which the webhook wants the request's object; `None` if none of its rules matches.
-    pub fn wanted_resource(&self, request: &WriteRequest) -> Option<ApiResource> {
-        let mut candidates = request.resource.with_equivalents();
-        if self.match_policy == MatchPolicy::Exact {
-            candidates.truncate(1);
-        }
-        candidates.into_iter().find(|resource| {
-            let attributes = request.attributes(resource, None);
-            self.rules.iter().any(|rule| rule.matches(&attributes))
-        })
-    }
-
-    /// Whether the webhook's selectors match an object. `states` has the old and the new state of the object, and one
-    /// matching state is enough.
-    pub fn selects(&self, namespace_labels: Option<&Labels>, states: [Option<&Object>; 2]) -> bool {
-        namespace_labels.is_none_or(|labels| self.namespace_selector.0.matches(labels))
-            && states.into_iter().flatten().any(|object| self.object_selector.0.matches(&object.meta().labels))
-    }
+/// The version in which a webhook or a policy wants the object of a request; `None` if its rules do not match. `name`
+/// is the name of the object, if it is known.
+pub(super) fn wanted_resource(
+    filter: &RequestFilter,
+    request: &WriteRequest,
+    name: Option<&str>,
+) -> Option<ApiResource> {
+    let mut versions = request.resource.with_equivalents();
+    let position = filter.matching_version(versions.iter().map(|resource| request.attributes(resource, name)))?;
+    Some(versions.swap_remove(position))
 }
 
 impl Extensions {
@@ -109,16 +44,16 @@ impl Extensions {
             return Vec::new();
         }
         let parsed = if configuration_kind == MUTATING { &self.mutating } else { &self.validating };
-        let configurations = parsed.of_all(&entries, Webhook::read_all);
+        let configurations = parsed.of_all(&entries, read_all);
         let all = configurations.iter().flat_map(|webhooks| webhooks.iter());
-        all.filter(|webhook| webhook.wanted_resource(request).is_some()).cloned().collect()
+        all.filter(|webhook| wanted_resource(&webhook.requests, request, None).is_some()).cloned().collect()
     }
 
     /// Whether any webhook or policy has a rule for a request.
     pub fn has_rules_for(&self, request: &WriteRequest) -> bool {
         request.as_reviewed().any(|request| {
             [MUTATING, VALIDATING].into_iter().any(|kind| !self.webhooks_for(kind, &request).is_empty())
-                || self.has_policies(&request)
+                || !self.bound_policies(&request, None).is_empty()
         })
     }
 }
