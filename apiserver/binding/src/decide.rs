@@ -106,7 +106,7 @@ pub fn refused(node: &str, refusal: Refusal) -> BindResult {
 
 /// The decision on a batch.
 #[derive(Debug, Default)]
-pub struct Plan {
+pub struct BatchDecision {
     /// Positions of the granted proposals.
     pub granted: Vec<usize>,
     /// Positions of the refused proposals, each with the reason.
@@ -115,7 +115,7 @@ pub struct Plan {
     pub ledgers: BTreeMap<String, Ledger>,
 }
 
-impl Plan {
+impl BatchDecision {
     /// Whether a rule between pods refused any proposal.
     pub fn rules_refuse(&self) -> bool {
         self.refused.iter().any(|(_, result)| result.code() == Code::RuleBroken)
@@ -133,8 +133,8 @@ pub fn plan<'a, 'l>(
     ledger_of: impl Fn(&str) -> Option<&'l Ledger>,
     (mut batch_rules, claims): (Option<BatchRules>, &mut Claims),
     all_or_none: bool,
-) -> Plan {
-    let mut plan = Plan::default();
+) -> BatchDecision {
+    let mut plan = BatchDecision::default();
     for (position, (node, charge)) in proposals.into_iter().enumerate() {
         let present = plan.ledgers.get(node).or_else(|| ledger_of(node));
         let by_ledger = present.map_or(Err(Refusal::Gone), |ledger| ledger.admits(charge));

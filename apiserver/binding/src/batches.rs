@@ -17,7 +17,7 @@ pub struct TransactionLimits {
 /// The keys and bytes that one binding adds to a transaction. The key of the node's ledger is counted separately,
 /// because all bindings to the node share it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Load<'a> {
+pub struct BindingLoad<'a> {
     /// The proposed node.
     pub node: &'a str,
     /// The number of keys of the pod and its volume claims.
@@ -27,7 +27,7 @@ pub struct Load<'a> {
 }
 
 /// Makes batches that keep the order of the items.
-pub fn in_order<T>(items: Vec<T>, load_of: impl Fn(&T) -> Load<'_>, limits: TransactionLimits) -> Vec<Vec<T>> {
+pub fn in_order<T>(items: Vec<T>, load_of: impl Fn(&T) -> BindingLoad<'_>, limits: TransactionLimits) -> Vec<Vec<T>> {
     let (mut batches, mut nodes) = (Vec::<Vec<T>>::new(), BTreeSet::new());
     // Keys and bytes of the last batch, without the keys of its nodes' ledgers.
     let (mut keys, mut bytes) = (0_usize, 0_usize);
@@ -50,7 +50,7 @@ pub fn in_order<T>(items: Vec<T>, load_of: impl Fn(&T) -> Load<'_>, limits: Tran
 
 /// Makes batches that keep the pods of a node together. Only if a node has too many pods for one transaction are they
 /// spread over several batches.
-pub fn by_node<T>(items: Vec<T>, load_of: impl Fn(&T) -> Load<'_>, limits: TransactionLimits) -> Vec<Vec<T>> {
+pub fn by_node<T>(items: Vec<T>, load_of: impl Fn(&T) -> BindingLoad<'_>, limits: TransactionLimits) -> Vec<Vec<T>> {
     let mut nodes: BTreeMap<String, Vec<T>> = BTreeMap::new();
     for item in items {
         match nodes.get_mut(load_of(&item).node) {
@@ -86,7 +86,10 @@ pub fn by_node<T>(items: Vec<T>, load_of: impl Fn(&T) -> Load<'_>, limits: Trans
 
 /// How many of a node's first items fit into one transaction, as (items, keys without the ledger, bytes). The first
 /// item always counts as fitting.
-fn fitting_prefix<'a>(loads: impl Iterator<Item = Load<'a>>, limits: TransactionLimits) -> (usize, usize, usize) {
+fn fitting_prefix<'a>(
+    loads: impl Iterator<Item = BindingLoad<'a>>,
+    limits: TransactionLimits,
+) -> (usize, usize, usize) {
     let (mut count, mut keys, mut bytes) = (0, 0, 0_usize);
     for load in loads {
         if count > 0 && (keys + load.keys + 1 > limits.keys || bytes.saturating_add(load.bytes) > limits.bytes) {
@@ -103,8 +106,8 @@ mod tests {
 
     type Item = (char, &'static str, usize, usize);
 
-    fn load_of(item: &Item) -> Load<'_> {
-        Load { node: item.1, bytes: item.2, keys: item.3 }
+    fn load_of(item: &Item) -> BindingLoad<'_> {
+        BindingLoad { node: item.1, bytes: item.2, keys: item.3 }
     }
 
     /// `a:n1:10` is an item of ten bytes for node n1, `a:n1:10:3` one with three keys.

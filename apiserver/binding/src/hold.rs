@@ -68,7 +68,7 @@ impl Binder {
     ) -> Result<i64, StoreError> {
         contention.losses += 1;
         contention.held = None;
-        let conflict_keys = rule_snapshot.conflict_keys();
+        let conflict_keys = rule_snapshot.conflict_keys;
         // The first entry of `present` is the list of all rules. It is not a conflict key, so it is skipped.
         let foreign = |item: &Item| !item.value.is_empty() && item.value != self.id.as_bytes();
         let is_held = present.iter().skip(1).flatten().any(foreign);
@@ -78,9 +78,7 @@ impl Binder {
         }
         // The write compares nothing, so it cannot conflict. Other servers' transactions that compare one of these keys
         // fail once.
-        let hold = |conflict_key| Write::Put(keys::conflict_key(conflict_key), self.id.as_bytes().to_vec());
-        let writes = registered_rules::numbers(conflict_keys).map(hold).collect();
-        let hold_revision = self.registry.storage.put(writes).await?;
+        let hold_revision = self.registry.storage.put(write_conflict_keys(conflict_keys, self.id.as_bytes())).await?;
         self.note_written(conflict_keys, hold_revision);
         self.holds.increment();
         tracing::debug!(
@@ -95,19 +93,21 @@ impl Binder {
     /// Ends the holds that are left when the batch is done.
     pub(super) async fn release(&self, contention: Contention) {
         let Some((conflict_keys, hold_revision)) = contention.held else { return };
-        let guards = registered_rules::numbers(conflict_keys)
-            .map(|conflict_key| Guard::new(keys::conflict_key(conflict_key), hold_revision))
-            .collect();
-        let writes = registered_rules::numbers(conflict_keys)
-            .map(|conflict_key| Write::Put(keys::conflict_key(conflict_key), Vec::new()))
-            .collect();
-        match self.registry.storage.txn(guards, writes).await {
+        let guard = |conflict_key| Guard::new(keys::conflict_key(conflict_key), hold_revision);
+        let guards = registered_rules::numbers(conflict_keys).map(guard).collect();
+        match self.registry.storage.txn(guards, write_conflict_keys(conflict_keys, b"")).await {
             Ok(Outcome::Done { revision }) => self.note_written(conflict_keys, revision),
             // Another server has written one of the keys. The holds on the remaining keys expire after `HOLD`.
             Ok(Outcome::Lost { .. }) => {}
             Err(error) => tracing::debug!(%error, "conflict keys are not freed"),
         }
     }
+}
+
+/// The writes of these conflict keys. `holder` is a server's id; empty for a write that holds nothing.
+pub(super) fn write_conflict_keys(conflict_keys: ConflictKeys, holder: &[u8]) -> Vec<Write> {
+    let write = |conflict_key| Write::Put(keys::conflict_key(conflict_key), holder.to_vec());
+    registered_rules::numbers(conflict_keys).map(write).collect()
 }
 
 /// The time at which all holds of other servers on these keys have expired; `None` if no such hold is active.

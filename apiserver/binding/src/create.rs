@@ -8,6 +8,7 @@
 
 use minipod_apiserver_cache::entry::CachedObject;
 use minipod_apiserver_storage::{StoreError, error::ApiError};
+use minipod_apiserver_write::registry::{Stored, encode};
 use minipod_proto::{
     Kind, Resource, claims, scheduling,
     v1::{BindResult, Node, Object, Pod, bind_result::Code},
@@ -17,13 +18,9 @@ use super::{
     Binder, decide,
     execute::{Candidate, Lane},
 };
-use crate::registry::{Stored, encode};
 
 impl Binder {
-    /// Writes a new pod, which the chain has admitted, and binds it to the node that its spec names.
-    ///
-    /// # Errors
-    /// When the pod's name is taken, or the node cannot take it.
+    /// See [`minipod_apiserver_write::chain::PodBinder::create_on_node`].
     pub(crate) async fn insert(&self, key: String, object: &Object, dry_run: bool) -> Result<Stored, ApiError> {
         let kind = Kind::Pod;
         let Some((pod, node)) = object.as_pod().and_then(|pod| Some((pod, pod.node_name()?))) else {
@@ -44,11 +41,8 @@ impl Binder {
         if !self.registry.cache.has(kind, &key) {
             self.check_ephemeral_claims(pod)?;
         }
-        let needs = decide::needs_of(pod, &key).map_err(|result| ApiError::Invalid(result.message))?;
-        let needs = decide::PodNeeds {
-            charge: minipod_apiserver_storage::ledger::Charge { names_node: true, ..needs.charge },
-            ..needs
-        };
+        let mut needs = decide::needs_of(pod, &key).map_err(|result| ApiError::Invalid(result.message))?;
+        needs.charge.names_node = true;
         let charge = needs.charge.clone();
         let candidate =
             Candidate::new(CachedObject::decode(kind, &key, &encode(kind, &key, object)?, 0)?, node, needs, namespace);
@@ -73,7 +67,9 @@ impl Binder {
     fn check_ephemeral_claims(&self, pod: &Pod) -> Result<(), ApiError> {
         for name in claims::all_of_pod(pod) {
             let stored = self.registry.cache.get(Kind::PersistentVolumeClaim, &format!("{}/{name}", pod.namespace()));
-            if let Some(claim) = stored.as_ref().and_then(|it| it.object.as_claim()).filter(|it| it.is_directory()) {
+            if let Some(claim) =
+                stored.as_ref().and_then(|entry| entry.object.as_claim()).filter(|claim| claim.is_directory())
+            {
                 let refuse = |why| ApiError::Precondition(format!("spec.volumes: {why}: that claim must go first"));
                 claims::check_owner(pod, claim).map_err(refuse)?;
             }
@@ -126,7 +122,7 @@ fn refusal(pod: &Pod, node: &Node) -> Option<String> {
     }
     let taints = node.spec().taints.iter().filter(|taint| taint.effect == scheduling::NO_EXECUTE);
     let taint =
-        taints.into_iter().find(|taint| !spec.effective_tolerations().any(|one| scheduling::covers(one, taint)))?;
+        taints.into_iter().find(|taint| !spec.effective_tolerations().any(|own| scheduling::covers(own, taint)))?;
     Some(format!("the pod does not tolerate the taint {}={}:{} of node {name:?}", taint.key, taint.value, taint.effect))
 }
 

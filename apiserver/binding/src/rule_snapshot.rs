@@ -4,7 +4,8 @@
 //!
 //! Before a server binds a pod with a rule, it adds the rule's selector to a list in the store, the *announcements*.
 //! Every binding compares this list. Each announcement also has a *conflict key*, which the binding of a matching pod
-//! compares and writes. `minipod_apiserver_cache::rules::registered_rules` explains why two servers then cannot break a rule together.
+//! compares and writes. `minipod_apiserver_cache::rules::registered_rules` explains why two servers then cannot break a
+//! rule together.
 
 use std::{collections::BTreeSet, sync::PoisonError};
 
@@ -45,10 +46,10 @@ impl Default for MinRevision {
 pub(super) struct RuleSnapshot {
     /// The cache showed all changes up to this revision, and perhaps later ones.
     pub(super) revision: i64,
-    /// The revision of the last write of the announcements.
-    announced_at: i64,
-    /// Conflict keys of the batch, with the revisions of their last writes.
-    conflict_keys: Vec<(usize, i64)>,
+    /// The keys that the transaction compares: first the announcements, and then the conflict keys of the batch.
+    pub(super) guards: Vec<Guard>,
+    /// The conflict keys of the batch.
+    pub(super) conflict_keys: ConflictKeys,
     /// Conflict keys of each pod, by its position in the batch.
     keys_by_pod: Vec<ConflictKeys>,
     /// The rules, with the counts of the pods that they select; `None` if no rule affects a pod of the batch.
@@ -56,35 +57,17 @@ pub(super) struct RuleSnapshot {
 }
 
 impl RuleSnapshot {
-    /// The keys that the transaction compares.
-    pub(super) fn guards(&self) -> impl Iterator<Item = Guard> {
-        let conflict_keys = self
-            .conflict_keys
-            .iter()
-            .map(|(conflict_key, revision)| Guard::new(keys::conflict_key(*conflict_key), *revision));
-        std::iter::once(Guard::new(keys::registered_rules(), self.announced_at)).chain(conflict_keys)
-    }
-
-    /// The conflict keys that the transaction compares.
-    pub(super) fn conflict_keys(&self) -> ConflictKeys {
-        self.conflict_keys.iter().fold(0, |all, (conflict_key, _)| all | 1 << conflict_key)
-    }
-
     /// After a failed transaction: the newest revision among the compared keys that have changed; 0 if none has.
     /// `present` has the store's current values of the keys in [`RuleSnapshot::guards`].
     pub(super) fn conflict_revision(&self, present: &[Option<Item>]) -> i64 {
-        let expected =
-            std::iter::once(self.announced_at).chain(self.conflict_keys.iter().map(|(_, revision)| *revision));
+        let expected = self.guards.iter().map(|guard| guard.revision);
         let now = present.iter().map(|item| item.as_ref().map_or(0, |item| item.revision));
         expected.zip(now).filter(|(expected, now)| expected != now).map(|(_, now)| now).max().unwrap_or(0)
     }
 
     /// The conflict keys that the bindings of the pods at these positions write.
     pub(super) fn conflict_keys_of(&self, positions: &[usize]) -> ConflictKeys {
-        positions
-            .iter()
-            .filter_map(|position| self.keys_by_pod.get(*position))
-            .fold(0, |all, conflict_keys| all | conflict_keys)
+        positions.iter().filter_map(|position| self.keys_by_pod.get(*position)).fold(0, |all, own| all | own)
     }
 }
 
@@ -141,12 +124,11 @@ impl Binder {
                 continue;
             }
             let has_rules = all != 0 || batch.iter().any(|candidate| candidate.needs.pod_rules.is_some());
-            let conflict_keys = registered_rules::numbers(all)
-                .map(|conflict_key| (conflict_key, rule_keys.conflict_keys.get(conflict_key).copied().unwrap_or(0)));
+            let announcements = Guard::new(keys::registered_rules(), rule_keys.announced_at);
             return Ok(RuleSnapshot {
                 revision: rule_keys.revision,
-                announced_at: rule_keys.announced_at,
-                conflict_keys: conflict_keys.collect(),
+                guards: std::iter::once(announcements).chain(conflict_guards(&rule_keys, all)).collect(),
+                conflict_keys: all,
                 keys_by_pod,
                 batch_rules: has_rules.then(|| self.batch_rules(batch)),
             });
@@ -184,11 +166,8 @@ impl Binder {
     async fn announce_existing_rules(&self) -> Result<(), StoreError> {
         self.reach(self.registry.storage.revision().await?).await?;
         let registered_rules = self.registry.cache.rule_keys().registered_rules;
-        let missing = self
-            .needed_announcements()
-            .into_iter()
-            .filter(|announcement| registered_rules.covering(announcement).is_none())
-            .collect();
+        let mut missing = self.needed_announcements();
+        missing.retain(|announcement| registered_rules.covering(announcement).is_none());
         self.announce(&missing).await.map(drop)
     }
 
@@ -215,12 +194,7 @@ impl Binder {
             let mut guards = vec![Guard::new(keys::registered_rules(), list_revision)];
             // Another server may have just bound a pod whose rule needs one of the removed announcements. That binding
             // wrote the announcement's conflict key, so the comparison of the key finds it.
-            guards.extend(registered_rules::numbers(dropped).map(|conflict_key| {
-                Guard::new(
-                    keys::conflict_key(conflict_key),
-                    rule_keys.conflict_keys.get(conflict_key).copied().unwrap_or(0),
-                )
-            }));
+            guards.extend(conflict_guards(&rule_keys, dropped));
             let write = Write::Put(keys::registered_rules(), next.encode());
             match self.registry.storage.txn(guards, vec![write]).await? {
                 Outcome::Done { revision } => {
@@ -263,11 +237,7 @@ impl Binder {
             return 0;
         }
         let last_writes = self.last_writes.lock().unwrap_or_else(PoisonError::into_inner);
-        registered_rules::numbers(conflict_keys)
-            .filter_map(|conflict_key| last_writes.get(conflict_key))
-            .copied()
-            .max()
-            .unwrap_or(0)
+        registered_rules::numbers(conflict_keys).map(|number| last_writes[number]).max().unwrap_or(0)
     }
 
     /// Notes that this server has written conflict keys.
@@ -276,12 +246,16 @@ impl Binder {
             return;
         }
         let mut last_writes = self.last_writes.lock().unwrap_or_else(PoisonError::into_inner);
-        for conflict_key in registered_rules::numbers(conflict_keys) {
-            if let Some(last_write) = last_writes.get_mut(conflict_key) {
-                *last_write = revision.max(*last_write);
-            }
+        for number in registered_rules::numbers(conflict_keys) {
+            last_writes[number] = revision.max(last_writes[number]);
         }
     }
+}
+
+/// Guards that hold while these conflict keys are as the cache has shown them.
+fn conflict_guards(rule_keys: &RuleKeys, conflict_keys: ConflictKeys) -> impl Iterator<Item = Guard> {
+    registered_rules::numbers(conflict_keys)
+        .map(|number| Guard::new(keys::conflict_key(number), rule_keys.conflict_keys.get(number).copied().unwrap_or(0)))
 }
 
 /// Conflict keys of the announcements that match a pod.

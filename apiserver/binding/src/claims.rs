@@ -25,12 +25,12 @@ pub struct ClaimState {
     /// The claim itself.
     pub claim: PersistentVolumeClaim,
     /// For a ReadWriteOncePod claim: the pod that uses it, if any.
-    pub user: Option<User>,
+    pub user: Option<ClaimUser>,
 }
 
 /// A pod that uses a claim, or wants to.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct User {
+pub struct ClaimUser {
     /// The pod's `metadata.uid`.
     pub uid: String,
     /// The pod's `metadata.name`.
@@ -43,7 +43,7 @@ pub struct Claims {
     /// The claims by `namespace/name`. A claim that does not exist has no entry.
     known: BTreeMap<String, ClaimState>,
     /// Each pod with the keys of its claims, in the order of the batch.
-    pod_claims: Vec<(User, Vec<String>)>,
+    pod_claims: Vec<(ClaimUser, Vec<String>)>,
     /// The node of each claim that the transaction writes, by the claim's key. The transaction writes a claim that gets
     /// its first node, and a claim that only one pod may use.
     nodes_to_write: BTreeMap<String, String>,
@@ -53,7 +53,7 @@ pub struct Claims {
 
 impl Claims {
     /// `pod_claims` has the pods of the batch, each with the keys of its claims. `known` has the claims that exist.
-    pub fn new(pod_claims: Vec<(User, Vec<String>)>, known: BTreeMap<String, ClaimState>) -> Claims {
+    pub fn new(pod_claims: Vec<(ClaimUser, Vec<String>)>, known: BTreeMap<String, ClaimState>) -> Claims {
         Claims { known, pod_claims, nodes_to_write: BTreeMap::new(), volumes: None }
     }
 
@@ -186,7 +186,7 @@ impl Binder {
         }
         let pod = |candidate: &Candidate| {
             let meta = candidate.pod.object.meta();
-            (User { uid: meta.uid.clone(), name: meta.name.clone() }, candidate.needs.claims.clone())
+            (ClaimUser { uid: meta.uid.clone(), name: meta.name.clone() }, candidate.needs.claims.clone())
         };
         let own = known.values().map(|known| &known.claim);
         let volumes = has_volumes.then(|| Volumes::read(&self.registry, batch, own));
@@ -194,7 +194,7 @@ impl Binder {
     }
 
     /// The pod that uses a claim: a bound pod that has not ended.
-    fn user_of(&self, key: &str) -> Result<Option<User>, StoreError> {
+    fn user_of(&self, key: &str) -> Result<Option<ClaimUser>, StoreError> {
         let (namespace, name) = key.split_once('/').unwrap_or(("", key));
         let filter = Filter::parse(Kind::Pod, namespace, "", "");
         let filter = filter.map_err(|error: ApiError| StoreError::Unavailable {
@@ -204,7 +204,7 @@ impl Binder {
         let (pods, _) = self.registry.cache.list(Kind::Pod, &filter);
         let as_user = |entry: &Arc<CachedObject>| {
             let pod = entry.object.as_pod().filter(|pod| pod.node_name().is_some() && !pod.is_terminal())?;
-            let user = || User { uid: pod.uid().to_owned(), name: pod.name().to_owned() };
+            let user = || ClaimUser { uid: pod.uid().to_owned(), name: pod.name().to_owned() };
             claims::all_of_pod(pod).contains(name).then(user)
         };
         Ok(pods.iter().find_map(as_user))
@@ -223,8 +223,8 @@ mod tests {
         ClaimState { revision: 7, claim, user: None }
     }
 
-    fn user(name: &str) -> User {
-        User { uid: format!("uid-{name}"), name: name.to_owned() }
+    fn user(name: &str) -> ClaimUser {
+        ClaimUser { uid: format!("uid-{name}"), name: name.to_owned() }
     }
 
     #[test]
@@ -233,7 +233,8 @@ mod tests {
             [("n/free", known(None, false)), ("n/on-a", known(Some("a"), false)), ("n/ends", known(None, true))];
         let there = there.map(|(key, known)| (key.to_owned(), known)).into();
         let pods: [&[&str]; 6] = [&[], &["n/free"], &["n/free", "n/on-a"], &["n/on-a"], &["n/ends"], &["n/none"]];
-        let pod_claims = pods.map(|keys| (User::default(), keys.iter().map(|key| (*key).to_owned()).collect())).into();
+        let pod_claims =
+            pods.map(|keys| (ClaimUser::default(), keys.iter().map(|key| (*key).to_owned()).collect())).into();
         let mut claims = Claims::new(pod_claims, there);
         let refusals = |claims: &Claims, node: &str| -> Vec<String> {
             (0..6).map(|position| claims.admits(position, node).err().unwrap_or_default()).collect()

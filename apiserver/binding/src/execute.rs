@@ -23,6 +23,7 @@ use minipod_apiserver_cache::{
 use minipod_apiserver_storage::{
     Guard, Outcome, Part, StoreError, Write, error::ApiError, keys, ledger::Ledger, planted::Bug,
 };
+use minipod_apiserver_write::registry::decode_ledger;
 use minipod_component_base::{
     backoff::Backoff,
     trace::{self, Span},
@@ -35,13 +36,12 @@ use prost::Message;
 
 use super::{
     Binder,
-    batches::{self, Load, TransactionLimits},
-    decide::{self, Plan, PodNeeds},
-    hold::Contention,
+    batches::{self, BindingLoad, TransactionLimits},
+    decide::{self, BatchDecision, PodNeeds},
+    hold::{Contention, write_conflict_keys},
     rule_snapshot::MinRevision,
     volumes::Selection,
 };
-use crate::registry::decode_ledger;
 
 /// Maximum number of attempts for a transaction. After that, its items go back to their scheduler.
 pub(super) const ATTEMPTS: u32 = 16;
@@ -51,7 +51,7 @@ pub(super) const ATTEMPTS: u32 = 16;
 const IN_FLIGHT: usize = 4;
 
 /// Maximum number of bytes of pods and ledgers in one transaction: half of etcd's limit for a request, as in
-/// [`crate::registry`].
+/// [`minipod_apiserver_write::registry`].
 const BATCH_BYTES: usize = 768 * 1024;
 
 /// Bytes that a binding adds to the pod's size: the node's name, the condition, and the pod's share of the node's
@@ -124,9 +124,7 @@ impl Binder {
         }
         let mut results = vec![BindResult::default(); items.len()];
         for (index, result) in done {
-            if let Some(slot) = results.get_mut(index) {
-                *slot = result;
-            }
+            results[index] = result;
         }
         Ok(results)
     }
@@ -135,9 +133,12 @@ impl Binder {
     /// The cache may lag, so a refusal whose reason could change is first checked against the store.
     async fn candidates(&self, items: &[Arc<Item>], keys: &[String]) -> Result<(Vec<Candidate>, Results), ApiError> {
         let cached = self.registry.cache.get_many(Kind::Pod, keys.iter().map(String::as_str));
-        let candidate = |index, item: &Arc<Item>, pod, needs| {
-            let (item, namespace) = (Arc::clone(item), None);
-            Candidate { index, item, pod, needs, namespace }
+        let candidate = |index, item: &Arc<Item>, pod, needs| Candidate {
+            index,
+            item: Arc::clone(item),
+            pod,
+            needs,
+            namespace: None,
         };
         let (mut candidates, mut done, mut to_reread) = (Vec::with_capacity(items.len()), Results::new(), Vec::new());
         for (index, ((item, key), cached)) in items.iter().zip(keys).zip(cached).enumerate() {
@@ -192,9 +193,8 @@ impl Binder {
     fn one_lane(&self, items: &[Arc<Item>], candidates: Vec<Candidate>) -> Result<Lane, ApiError> {
         let rule_keys = self.registry.cache.rule_keys();
         let limit = self.registry.storage.max_ops();
-        let conflict_keys = candidates
-            .iter()
-            .fold(0, |conflict_keys, candidate| conflict_keys | self.conflict_keys_for(&rule_keys, candidate));
+        let conflict_keys =
+            candidates.iter().fold(0, |all, candidate| all | self.conflict_keys_for(&rule_keys, candidate));
         let nodes: BTreeSet<&str> = items.iter().map(|item| item.node.as_str()).collect();
         let claims: BTreeSet<&String> = candidates.iter().flat_map(|candidate| &candidate.needs.claims).collect();
         let (pods, nodes, rules) = (items.len(), nodes.len(), 1 + conflict_keys.count_ones() as usize);
@@ -220,28 +220,18 @@ impl Binder {
             }
         }
         for batch in lane.batches {
-            done.extend(self.bind_batch(batch, all_or_none).await);
+            let (mut contention, spans) = (Contention::default(), begin_spans(&batch));
+            let results = self.bind_batch(batch, &mut contention, all_or_none).await;
+            end_spans(spans, &results);
+            self.release(contention).await;
+            done.extend(results);
         }
         done
     }
 
     /// Writes one batch in a transaction. Retries until each item is bound or refused, with at most `ATTEMPTS`
     /// attempts.
-    async fn bind_batch(&self, batch: Vec<Candidate>, all_or_none: bool) -> Results {
-        let mut contention = Contention::default();
-        let spans = begin_spans(&batch);
-        let done = self.bind_with_retries(batch, &mut contention, all_or_none).await;
-        end_spans(spans, &done);
-        self.release(contention).await;
-        done
-    }
-
-    async fn bind_with_retries(
-        &self,
-        mut batch: Vec<Candidate>,
-        contention: &mut Contention,
-        all_or_none: bool,
-    ) -> Results {
+    async fn bind_batch(&self, mut batch: Vec<Candidate>, contention: &mut Contention, all_or_none: bool) -> Results {
         let nodes: BTreeSet<String> = batch.iter().map(|candidate| candidate.item.node.clone()).collect();
         // Locked in the order of their names, so that two batches cannot deadlock.
         let mut writers = Vec::with_capacity(nodes.len());
@@ -353,7 +343,7 @@ impl Binder {
         let mut guards: Vec<Guard> =
             granted.iter().map(|c| Guard::new(keys::object(Kind::Pod, &c.pod.key), c.pod.revision)).collect();
         guards.extend(guarded.iter().filter_map(|node| Some(Guard::new(keys::ledger(node), known.get(node)?.1))));
-        guards.extend(rule_snapshot.guards());
+        guards.extend_from_slice(&rule_snapshot.guards);
         guards.extend(claims.guards());
         guards.extend(granted.iter().filter_map(|candidate| candidate.namespace.clone()));
         let now = self.registry.now();
@@ -382,10 +372,7 @@ impl Binder {
             write(keys::ledger(node), ledger.encode_to_vec(), DecodedValue::Ledger(Arc::clone(ledger)));
         }
         let conflict_keys = rule_snapshot.conflict_keys_of(&plan.granted);
-        writes.extend(
-            registered_rules::numbers(conflict_keys)
-                .map(|conflict_key| Write::Put(keys::conflict_key(conflict_key), Vec::new())),
-        );
+        writes.extend(write_conflict_keys(conflict_keys, b""));
         let pods = granted.len();
         match self.registry.write_batched(Part { guards, writes }).await? {
             Outcome::Done { revision } => {
@@ -395,7 +382,7 @@ impl Binder {
                 for (node, ledger) in ledgers {
                     self.registry.write_locks.wrote(&node, Some(ledger), revision);
                 }
-                self.record_results(batch, plan, revision, done);
+                record_results(batch, plan, revision, done);
             }
             Outcome::Lost { present } => {
                 let mut present = present.into_iter();
@@ -409,13 +396,12 @@ impl Binder {
                 }
                 // In `present`, the claims follow the keys of the rules. The claims are ignored here, because every
                 // attempt reads them again.
-                let present: Vec<_> = present.take(rule_snapshot.guards().count()).collect();
+                let present: Vec<_> = present.take(rule_snapshot.guards.len()).collect();
                 let conflict_revision = rule_snapshot.conflict_revision(&present);
                 min_revision.next_attempt = min_revision.next_attempt.max(conflict_revision);
                 if conflict_revision > 0 {
-                    min_revision.next_attempt = min_revision
-                        .next_attempt
-                        .max(self.handle_conflict(contention, &rule_snapshot, &present).await?);
+                    let hold_revision = self.handle_conflict(contention, &rule_snapshot, &present).await?;
+                    min_revision.next_attempt = min_revision.next_attempt.max(hold_revision);
                 }
                 let newer = plan.granted.iter().zip(fresh).filter_map(|(position, item)| {
                     let known = &batch.get(*position)?.pod;
@@ -480,7 +466,7 @@ impl Binder {
         batch: &mut Vec<Candidate>,
         known: &mut KnownLedgers,
         done: &mut Results,
-        plan: Plan,
+        plan: BatchDecision,
     ) -> Result<(), StoreError> {
         let mut changed = false;
         let items = self.registry.storage.get_many(known.keys().map(|node| keys::ledger(node)).collect()).await?;
@@ -493,24 +479,9 @@ impl Binder {
             }
         }
         if !changed {
-            let refused = plan.refused.into_iter();
-            done.extend(refused.filter_map(|(position, result)| Some((batch.get(position)?.index, result))));
-            batch.clear();
+            record_results(batch, plan, 0, done);
         }
         Ok(())
-    }
-
-    fn record_results(&self, batch: &mut Vec<Candidate>, plan: Plan, revision: i64, done: &mut Results) {
-        for position in plan.granted {
-            let Some(candidate) = batch.get(position) else { continue };
-            let mut bound = decide::result(Code::Bound, "");
-            bound.node.clone_from(&candidate.item.node);
-            bound.revision = revision;
-            done.push((candidate.index, bound));
-        }
-        let refused = plan.refused.into_iter();
-        done.extend(refused.filter_map(|(position, result)| Some((batch.get(position)?.index, result))));
-        batch.clear();
     }
 
     /// Checks pods of the batch again, with their newer state. `newer` has the position and the state of each.
@@ -544,6 +515,16 @@ impl Binder {
     }
 }
 
+/// Moves all items of a batch to `done`. `revision` is that of the transaction, if the plan grants anything.
+fn record_results(batch: &mut Vec<Candidate>, plan: BatchDecision, revision: i64, done: &mut Results) {
+    for candidate in plan.granted.into_iter().filter_map(|position| batch.get(position)) {
+        let node = candidate.node().to_owned();
+        done.push((candidate.index, BindResult { node, revision, ..decide::result(Code::Bound, "") }));
+    }
+    done.extend(plan.refused.into_iter().filter_map(|(position, result)| Some((batch.get(position)?.index, result))));
+    batch.clear();
+}
+
 /// Begins a span for each pod; the span is empty if the pod has no trace. The key of the map is the position of the
 /// pod's item in the request.
 fn begin_spans(batch: &[Candidate]) -> BTreeMap<usize, Span> {
@@ -566,9 +547,9 @@ fn end_spans(spans: BTreeMap<usize, Span>, results: &Results) {
     }
 }
 
-fn load(candidate: &Candidate) -> Load<'_> {
+fn load(candidate: &Candidate) -> BindingLoad<'_> {
     let keys = 1 + candidate.needs.claims.len();
-    Load { node: candidate.node(), keys, bytes: candidate.pod.inner.len() + BINDING_BYTES }
+    BindingLoad { node: candidate.node(), keys, bytes: candidate.pod.inner.len() + BINDING_BYTES }
 }
 
 /// Sets `spec_revision`, the revision of the last change of the spec, in a pod that was just read. The store only knows

@@ -1,32 +1,37 @@
-//! Binds pods to nodes. Any number of schedulers propose nodes for pods. This module accepts or refuses each proposal.
+//! Binds pods to nodes. Any number of schedulers propose nodes for pods. This crate accepts or refuses each proposal.
 //!
-//! A binding writes the pod and the node's ledger (its resources in use, see `minipod_apiserver_storage::ledger`) in one transaction. The
-//! transaction also compares the revisions of all keys that the decision depends on. If one of them has changed,
-//! nothing is written, and the server decides again with the new state. So a proposal fails only if the pod does not
-//! fit, not because another server wrote first.
+//! A binding writes the pod and the node's ledger (its resources in use, see `minipod_apiserver_storage::ledger`) in
+//! one transaction. The transaction also compares the revisions of all keys that the decision depends on. If one of
+//! them has changed, nothing is written, and the server decides again with the new state. So a proposal fails only if
+//! the pod does not fit, not because another server wrote first.
 //!
-//! | module | what it does |
+//! | file | what it does |
 //! |---|---|
-//! | [`execute`] | reads pods and ledgers, writes the transactions, and tries again |
-//! | [`decide`] | decides which pods fit their proposed nodes; pure |
-//! | [`batches`] | spreads the items of a call over transactions; pure |
-//! | [`rule_snapshot`] | collects the rules between pods that a batch could break, and their conflict keys |
-//! | [`hold`] | lets a server whose cache lags go first |
-//! | [`claims`] | keeps a pod on the node that has the data of its volume claims |
-//! | [`volumes`] | checks PersistentVolumes, and selects the node of claims that wait for their first pod |
-//! | [`create`] | creates and binds pods that name their node, without a scheduler |
+//! | `execute.rs` | reads pods and ledgers, writes the transactions, and tries again |
+//! | `decide.rs` | decides which pods fit their proposed nodes; pure |
+//! | `batches.rs` | spreads the items of a call over transactions; pure |
+//! | `rule_snapshot.rs` | collects the rules between pods that a batch could break, and their conflict keys |
+//! | `hold.rs` | lets a server whose cache lags go first |
+//! | `claims.rs` | keeps a pod on the node that has the data of its volume claims |
+//! | `volumes.rs` | checks PersistentVolumes, and selects the node of claims that wait for their first pod |
+//! | `create.rs` | creates and binds pods that name their node, without a scheduler |
 //!
 //! Two servers that bind at the same moment do not see each other's pods, and could break a rule between pods together.
 //! *Conflict keys* prevent this: each rule has a key in the store, which both transactions compare and write. So the
 //! second transaction fails, and its server decides again (`minipod_apiserver_cache::rules::registered_rules`).
+#![forbid(unsafe_code)]
 
 mod batches;
-pub mod claims;
+mod claims;
 mod create;
-pub mod decide;
+mod decide;
 mod execute;
 mod hold;
 mod rule_snapshot;
+#[cfg(test)]
+#[path = "../../tests/support/test_rng.rs"]
+#[allow(dead_code, reason = "other tests share the file, and use more of it")]
+mod test_rng;
 mod volumes;
 
 use std::{
@@ -37,14 +42,17 @@ use std::{
 use futures_util::future::BoxFuture;
 use minipod_apiserver_cache::rules::{counter_cache::CounterCache, registered_rules::CONFLICT_KEYS};
 use minipod_apiserver_storage::{error::ApiError, keys};
+use minipod_apiserver_write::{
+    chain::PodBinder,
+    events::Recorder,
+    registry::{Registry, Stored},
+};
 use minipod_component_base::metrics::{Counter, Registry as Metrics};
 use minipod_proto::v1::{
-    BindBatchRequest, BindResult,
+    BindBatchRequest, BindResult, Object,
     bind_batch_request::{Item, Mode},
     bind_result::Code,
 };
-
-use crate::{events::Recorder, registry::Registry};
 
 /// Maximum number of items in one call. So many items fill a few transactions, and the answer stays well below the size
 /// limit of a message.
@@ -93,12 +101,10 @@ impl Binder {
             holds,
         }
     }
+}
 
-    /// Binds the pods of a `BindBatch` request. Returns one result for each item, in the order of the items.
-    ///
-    /// # Errors
-    /// When the request is invalid, or the store cannot be reached and nothing was written.
-    pub fn bind(&self, request: BindBatchRequest) -> BoxFuture<'_, Result<Vec<BindResult>, ApiError>> {
+impl PodBinder for Binder {
+    fn bind(&self, request: BindBatchRequest) -> BoxFuture<'_, Result<Vec<BindResult>, ApiError>> {
         Box::pin(async move {
             let keys = check(&request)?;
             let all = request.mode == Mode::All as i32;
@@ -118,6 +124,15 @@ impl Binder {
             }
             Ok(results)
         })
+    }
+
+    fn create_on_node<'a>(
+        &'a self,
+        key: String,
+        pod: &'a Object,
+        dry_run: bool,
+    ) -> BoxFuture<'a, Result<Stored, ApiError>> {
+        Box::pin(self.insert(key, pod, dry_run))
     }
 }
 
@@ -144,5 +159,5 @@ fn check(request: &BindBatchRequest) -> Result<Vec<String>, ApiError> {
             Err(error) => problems.push(format!("items[{index}].{error}")),
         }
     }
-    if problems.is_empty() { Ok(keys) } else { Err(ApiError::Invalid(problems.join("\n"))) }
+    ApiError::unless_valid(problems).map(|()| keys)
 }

@@ -8,6 +8,7 @@ use std::{collections::BTreeMap, sync::Arc};
 
 use minipod_apiserver_cache::{Cache, entry::CachedObject};
 use minipod_apiserver_storage::{Guard, Part, Write, error::ApiError, keys};
+use minipod_apiserver_write::registry::{Registry, encode};
 use minipod_decisions::volumes::{self, to_object};
 use minipod_proto::{
     Kind, Resource, claims,
@@ -17,7 +18,6 @@ use minipod_proto::{
 use minipod_volume_binding::{Choice, Host, Inventory, SELECTED_FOR, has_own_storage};
 
 use super::execute::Candidate;
-use crate::registry::{Registry, encode};
 
 /// The storage that a batch depends on.
 #[derive(Debug)]
@@ -72,7 +72,7 @@ impl Volumes {
         let inventory = volumes::inventory_for(claims.values().chain(present), &registry.storage_index(), cache);
         Volumes {
             inventory,
-            pods: batch.iter().map(|it| (Arc::clone(&it.pod), it.needs.claims.clone())).collect(),
+            pods: batch.iter().map(|candidate| (Arc::clone(&candidate.pod), candidate.needs.claims.clone())).collect(),
             claims,
             nodes,
             selections: Vec::new(),
