@@ -55,7 +55,7 @@ impl KubernetesApi {
         let name = if name.is_empty() { text(&binding["metadata"]["name"]) } else { name };
         let get = GetRequest { kind: Kind::Pod.name().into(), namespace: namespace.clone(), name: name.clone() };
         let uid = match text(&binding["metadata"]["uid"]) {
-            uid if uid.is_empty() => self.registry.get(get).await?.meta().uid.clone(),
+            uid if uid.is_empty() => self.chain.registry.get(get).await?.meta().uid.clone(),
             uid => uid,
         };
         binding["apiVersion"] = "v1".into();

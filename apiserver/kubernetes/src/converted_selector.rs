@@ -49,7 +49,7 @@ impl ConvertedSelector {
         let mut selected = Vec::new();
         while !rest.is_empty() {
             let (piece, tail) = rest.split_at(piece_length(rest.iter().map(Some)));
-            for (entry, object) in piece.iter().zip(objects(&api.extensions, scope, piece).await?) {
+            for (entry, object) in piece.iter().zip(objects(&api.chain.extensions, scope, piece).await?) {
                 if self.fields.matches(&object) {
                     list.items.push(entry.clone());
                     selected.push(object);
@@ -74,8 +74,10 @@ impl ConvertedSelector {
         if revisions[0] == 0 {
             return Ok(());
         }
-        let mut list = match api.registry.list_page(Kind::Custom, filter, &first, usize::MAX).await {
-            Err(ApiError::Expired(_)) => api.registry.list_page(Kind::Custom, filter, &second, usize::MAX).await?,
+        let mut list = match api.chain.registry.list_page(Kind::Custom, filter, &first, usize::MAX).await {
+            Err(ApiError::Expired(_)) => {
+                api.chain.registry.list_page(Kind::Custom, filter, &second, usize::MAX).await?
+            }
             other => other?,
         };
         self.shown = self.select(api, scope, &mut list).await?.into_iter().map(|one| (one.key(), one)).collect();
@@ -104,7 +106,7 @@ impl KubernetesApi {
         request: &ListRequest,
     ) -> Result<EncodedList, ApiError> {
         let selector = ConvertedSelector::take(scope, &mut filter);
-        let mut list = self.registry.list_page(scope.resource.kind(), &filter, request, usize::MAX).await?;
+        let mut list = self.chain.registry.list_page(scope.resource.kind(), &filter, request, usize::MAX).await?;
         if let Some(selector) = selector {
             Box::pin(selector.select(self, scope, &mut list)).await?;
         }

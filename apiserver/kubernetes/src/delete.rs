@@ -105,8 +105,8 @@ impl KubernetesApi {
                 status["details"]["uid"] = object.meta().uid.as_str().into();
                 return Ok(answer::json(200, &status));
             }
-            let object = self.extensions.convert_one(scope.resource.custom(), object).await?;
-            return Ok(encoding.format.answer(200, &scope, object, self.registry.now()));
+            let object = self.chain.extensions.convert_one(scope.resource.custom(), object).await?;
+            return Ok(encoding.format.answer(200, &scope, object, self.chain.registry.now()));
         }
         let list = self.select(&scope, &call).await?;
         let keys: Vec<String> = list.items.iter().map(|entry| entry.key.clone()).collect();

@@ -4,15 +4,10 @@ use std::cmp::Reverse;
 
 use minipod_apiserver_auth::plain_http;
 use minipod_apiserver_http::{Answer, Failure, answer};
-use minipod_apiserver_write::{
-    extensions::aggregated::Offers,
-    resource::{CustomVersion, EVENTS_V1},
-};
-use minipod_kube_schema::{
-    elements,
-    openapi::{self, Described, old, prefix},
-};
-use minipod_proto::{Kind, autoscaler_v1};
+use minipod_apiserver_outbound::aggregated::ResourcesByVersion;
+use minipod_apiserver_write::resource::{ApiResource, CustomVersion};
+use minipod_kube_schema::openapi::{self, Described, old, prefix};
+use minipod_proto::Kind;
 use serde_json::{Value as Json, json};
 use tonic::codegen::http::{Method, header::ACCEPT};
 
@@ -32,21 +27,21 @@ impl KubernetesApi {
         let path = request.uri().path().trim_end_matches('/');
         let accepted = request.headers().get(ACCEPT).and_then(|value| value.to_str().ok()).unwrap_or_default();
         let aggregated = AGGREGATED.into_iter().find(|(media_type, _)| accepted.contains(media_type));
-        let (mut served, offers) = (self.extensions.custom_versions(), self.extensions.offers());
+        let (mut served, offers) = (self.chain.extensions.custom_versions(), self.outbound.served_resources());
         // An APIService hides the custom kinds of its group and version.
         served.retain(|one| !offers.contains_key(&one.version().api_version));
         let mut all: Vec<Resource> =
             BUILT_IN.iter().cloned().chain(served.iter().flat_map(resources::custom)).collect();
-        for (api_version, offer) in offers.iter() {
+        for (api_version, offer) in &offers {
             all.extend(offer.resources.iter().map(|entry| resources::aggregated(api_version, entry)));
         }
         let found = match (path, aggregated) {
             _ if request.method() != Method::GET => None,
             ("/healthz", _) => {
-                let answer = plain_http::health(request.uri(), self.registry.cache.trouble());
+                let answer = plain_http::health(request.uri(), self.chain.registry.cache.trouble());
                 return answer.ok_or_else(|| Failure::nothing_at(path));
             }
-            ("/metrics/slis", _) => return Ok(answer::text(200, &health_metrics(self.registry.cache.trouble()))),
+            ("/metrics/slis", _) => return Ok(answer::text(200, &health_metrics(self.chain.registry.cache.trouble()))),
             ("/metrics", _) => return Ok(answer::text(200, &self.metrics.render())),
             ("/openapi/v2", _) => {
                 let custom = served.iter().filter_map(|served| self.described(served)).map(old::simplified);
@@ -87,20 +82,16 @@ impl KubernetesApi {
     }
 
     fn described<'a>(&self, served: &'a CustomVersion) -> Option<Described<'a>> {
-        // Only the stored definition has the descriptions.
-        let stored = self.registry.cache.get(Kind::CustomResourceDefinition, &served.name())?.object.to_json();
         let (definition, api_version) = (&served.definition, &served.version().api_version);
-        let version = elements(&stored["spec"]["versions"]).get(definition.position(api_version)?)?;
-        let (schema, is_namespaced) = (Some(version["schema"]["openAPIV3Schema"].clone()), definition.is_namespaced);
+        let (schema, is_namespaced) = (Some(self.chain.extensions.stored_schema(served)?), definition.is_namespaced);
         Some(Described { api_version, kind: definition.kind(), plural: definition.plural(), is_namespaced, schema })
     }
 }
 
 fn built_in_kinds<'a>() -> impl Iterator<Item = Described<'a>> {
-    Kind::ALL.into_iter().map(Described::from).chain([
-        Described { api_version: EVENTS_V1, ..Kind::Event.into() },
-        Described { api_version: autoscaler_v1::API_VERSION, ..Kind::HorizontalPodAutoscaler.into() },
-    ])
+    let converted =
+        |served: &'static ApiResource| Described { api_version: served.api_version(), ..served.kind().into() };
+    Kind::ALL.into_iter().map(Described::from).chain(ApiResource::CONVERTED.iter().map(converted))
 }
 
 /// The checks of `/readyz` in Prometheus' format.
@@ -115,7 +106,7 @@ fn health_metrics(trouble: Option<String>) -> String {
     page.render()
 }
 
-fn schema_index(served: &[CustomVersion], offers: &Offers) -> Json {
+fn schema_index(served: &[CustomVersion], offers: &ResourcesByVersion) -> Json {
     let versions = built_in_kinds()
         .map(|kind| kind.api_version)
         .chain(served.iter().map(|one| one.version().api_version.as_str()))

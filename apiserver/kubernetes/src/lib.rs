@@ -51,9 +51,10 @@ use futures_util::future::{BoxFuture, Either};
 use minipod_apiserver_auth::{Caller, Recheck, is_grpc, reviews::Review};
 use minipod_apiserver_http::{Answer, Call, Failure, accept};
 use minipod_apiserver_nodes::pod_streams::PodStreams;
+use minipod_apiserver_outbound::Outbound;
 use minipod_apiserver_storage::error::ApiError;
 use minipod_apiserver_tunnels::{Tunnels, servers::secure_addresses};
-use minipod_apiserver_write::{chain::WriteChain, extensions::Extensions, registry::Registry};
+use minipod_apiserver_write::chain::WriteChain;
 use minipod_identity::User;
 use tonic::{Status, body::Body, codegen::http};
 use tower::{Layer, Service};
@@ -68,9 +69,8 @@ type Request = http::Request<Body>;
 /// The parts of the server that carry out the requests.
 #[expect(missing_docs, reason = "the types say what the fields are")]
 pub struct KubernetesApi {
-    pub registry: Arc<Registry>,
-    pub extensions: Arc<Extensions>,
     pub chain: Arc<WriteChain>,
+    pub outbound: Arc<Outbound>,
     pub metrics: Arc<minipod_component_base::metrics::Registry>,
     pub pods: PodStreams,
     pub tunnels: Arc<Tunnels>,
@@ -91,15 +91,15 @@ impl KubernetesApi {
     async fn carry_out(self: Arc<Self>, mut request: Request) -> Result<Answer, Failure> {
         // Health, metrics and the version must answer also without a store.
         if ["/api", "/openapi"].iter().any(|prefix| request.uri().path().starts_with(prefix)) {
-            self.extensions.until_loaded().await?;
+            self.chain.extensions.until_loaded().await?;
         }
-        if let Some(backend) = self.backend_of(&request) {
-            return Box::pin(self.aggregate(backend, request)).await;
+        if let Some(server) = self.aggregated_server_of(&request) {
+            return Box::pin(self.aggregate(server, request)).await;
         }
         let Some(call) = request.extensions_mut().remove::<Call>() else {
             return Box::pin(self.discover(request)).await;
         };
-        let served = self.extensions.custom_version(&call.api_version, &call.resource).await?;
+        let served = self.chain.extensions.custom_version(&call.api_version, &call.resource).await?;
         resources::check(&call, served.as_ref(), request.uri().path())?;
         // The rarer futures are boxed, so that they do not enlarge every request.
         let Some(mut scope) = RequestScope::of(&call, served) else {
@@ -133,7 +133,7 @@ impl KubernetesApi {
     }
 
     fn api_servers(&self) -> Vec<String> {
-        secure_addresses(self.tunnels.identity(), &self.registry.cache)
+        secure_addresses(self.tunnels.identity(), &self.chain.registry.cache)
     }
 
     /// Answers a call for a resource whose objects are not stored.
@@ -142,9 +142,8 @@ impl KubernetesApi {
             "bindings" => self.bind(call, request).await,
             "pods" | "nodes" => self.metrics(&call).await,
             _ => {
-                Review::LocalSubjectAccess
-                    .answer(&self.chain.access, (&*user(&request)?, &call.namespace), request)
-                    .await
+                let user = user(&request)?;
+                Review::LocalSubjectAccess.answer(&self.chain.access, (&*user, &call.namespace), request).await
             }
         }
     }

@@ -20,12 +20,12 @@ impl KubernetesApi {
         let (namespace, name) = (call.namespace.clone(), call.name.clone());
         let label_selector = call.query.text("labelSelector").into();
         let request = UsageRequest { namespace, name, label_selector };
-        let storage = &self.registry.storage;
+        let storage = &self.chain.registry.storage;
         let (kind, report) = match call.resource.as_str() {
             "nodes" => ("NodeMetrics", self.tunnels.usage_of_nodes(storage, &request).await?),
             _ => ("PodMetrics", self.tunnels.usage_of_pods(storage, &request).await?),
         };
-        let now = self.registry.now();
+        let now = self.chain.registry.now();
         let item = |metadata: Json| json!({"kind": kind, "apiVersion": call.api_version, "metadata": metadata, "timestamp": now, "window": WINDOW});
         let mut items = BTreeMap::new();
         for node in report.nodes {

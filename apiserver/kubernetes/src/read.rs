@@ -61,8 +61,8 @@ impl ListEncoding {
 impl KubernetesApi {
     /// The object that a call names, in the client's version.
     pub(super) async fn read(&self, scope: &RequestScope, call: &Call) -> Result<Object, ApiError> {
-        let stored = self.registry.get_by_key(scope.resource.kind(), &scope.key(call)?).await?;
-        self.extensions.convert_one(scope.resource.custom(), stored).await
+        let stored = self.chain.registry.get_by_key(scope.resource.kind(), &scope.key(call)?).await?;
+        self.chain.extensions.convert_one(scope.resource.custom(), stored).await
     }
 
     pub(super) async fn get(&self, scope: &RequestScope, call: &Call, request: Request) -> Result<Answer, Failure> {
@@ -70,13 +70,13 @@ impl KubernetesApi {
         let object = match self.read(scope, call).await {
             Err(ApiError::NotFound { kind, key }) => {
                 let made = self.node_leases.get(kind, &key);
-                made.or_else(|| component_status::get(&self.registry.cache, kind, &key))
+                made.or_else(|| component_status::get(&self.chain.registry.cache, kind, &key))
                     .ok_or(ApiError::NotFound { kind, key })?
             }
             read => read?,
         };
         scope.warn_reader();
-        Ok(format.answer(200, scope, object, self.registry.now()))
+        Ok(format.answer(200, scope, object, self.chain.registry.now()))
     }
 
     pub(super) async fn list(&self, scope: RequestScope, call: Call, request: Request) -> Result<Answer, Failure> {
@@ -92,7 +92,7 @@ impl KubernetesApi {
         };
         let filter = scope.filter(&call)?;
         self.node_leases.complete(&mut list, &filter);
-        component_status::complete(&self.registry.cache, &mut list, &filter);
+        component_status::complete(&self.chain.registry.cache, &mut list, &filter);
         if !list.items.is_empty() {
             scope.warn_reader();
         }
@@ -104,15 +104,17 @@ impl KubernetesApi {
         let query = &call.query;
         let revision = query.number("resourceVersion")?;
         options::check_list(query)?;
-        if let Some(wanted) = revision.filter(|wanted| *wanted > self.registry.cache.revision()) {
-            let present = self.registry.storage.revision().await.map_err(ApiError::from)?;
+        if let Some(wanted) = revision.filter(|wanted| *wanted > self.chain.registry.cache.revision()) {
+            let present = self.chain.registry.storage.revision().await.map_err(ApiError::from)?;
             if wanted > present {
                 let message = format!("Timeout: {TOO_LARGE}: {wanted}, current: {present}; list again without it");
                 return Err(Failure::new(504, "Timeout", message).with_cause("ResourceVersionTooLarge", TOO_LARGE));
             }
         }
         let r#continue = match (query.text("continue").strip_prefix(PRESENT), revision) {
-            (Some(key), _) => format!("{}/{key}", self.registry.storage.revision().await.map_err(ApiError::from)?),
+            (Some(key), _) => {
+                format!("{}/{key}", self.chain.registry.storage.revision().await.map_err(ApiError::from)?)
+            }
             (None, Some(revision)) if query.text("resourceVersionMatch") == "Exact" => format!("{revision}/"),
             (None, _) => query.text("continue").into(),
         };
@@ -144,8 +146,8 @@ impl KubernetesApi {
         let mut beginning = Vec::new();
         format.begin_list(&mut beginning, &scope, &metadata);
         let mut pages = Pages {
-            extensions: Arc::clone(&self.extensions),
-            now: self.registry.now(),
+            extensions: Arc::clone(&self.chain.extensions),
+            now: self.chain.registry.now(),
             scope,
             encoding,
             items,

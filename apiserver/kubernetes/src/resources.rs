@@ -97,9 +97,9 @@ fn built_in() -> Vec<Resource> {
         is_namespaced: measured.namespaced(),
         ..Resource::new(format!("{METRICS}/v1beta1"), measured.plural(), kind, "get list")
     });
-    let converted = ApiResource::CONVERTED.into_iter().flat_map(|one| {
-        let resource = Resource { api_version: one.api_version().into(), ..Resource::of_kind(one.kind()) };
-        resource.with_parts(one.kind().has_status(), false)
+    let converted = ApiResource::CONVERTED.iter().flat_map(|served| {
+        let resource = Resource { api_version: served.api_version().into(), ..Resource::of_kind(served.kind()) };
+        resource.with_parts(served.kind().has_status(), false)
     });
     let bindings = Resource { is_namespaced: true, ..Resource::new("v1", "bindings", "Binding", "create") };
     stored.into_iter().flatten().chain(parts).chain(reviews).chain(converted).chain([bindings]).chain(metrics).collect()

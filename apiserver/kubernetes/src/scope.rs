@@ -29,8 +29,8 @@ impl RequestScope {
             }
             None => {
                 let is_meant =
-                    |one: &ApiResource| one.api_version() == call.api_version && one.plural() == call.resource;
-                call.kind().map(ApiResource::from).or_else(|| ApiResource::CONVERTED.into_iter().find(is_meant))?
+                    |other: &&ApiResource| other.api_version() == call.api_version && other.plural() == call.resource;
+                call.kind().map(ApiResource::from).or_else(|| ApiResource::CONVERTED.iter().find(is_meant).cloned())?
             }
         };
         Some(RequestScope { resource, api_servers: Vec::new() })

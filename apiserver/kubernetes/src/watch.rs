@@ -53,7 +53,7 @@ impl KubernetesApi {
         let resumed = query.number("resourceVersion").map_err(|wrong| Failure::new(500, "", wrong.message))?;
         let resumed = resumed.filter(|_| !marks_initial_events).unwrap_or(0);
         let from = if resumed == 0 && !marks_initial_events && !query.text("sendInitialEvents").is_empty() {
-            self.registry.storage.revision().await.map_err(ApiError::from)?
+            self.chain.registry.storage.revision().await.map_err(ApiError::from)?
         } else {
             resumed - i64::from(resumed > 1)
         };
@@ -62,14 +62,14 @@ impl KubernetesApi {
         if let Some(selector) = &mut selector {
             Box::pin(selector.begin_watch(&self, &scope, &filter, [from, resumed.max(from)])).await?;
         }
-        let mut subscription = self.registry.subscribe(scope.resource.kind(), filter.clone(), from).await;
+        let mut subscription = self.chain.registry.subscribe(scope.resource.kind(), filter.clone(), from).await;
         if from < resumed && matches!(subscription, Err(ApiError::Expired(_))) {
             // The history may begin exactly at the client's revision, so that only the revision before it has expired.
-            subscription = self.registry.subscribe(scope.resource.kind(), filter.clone(), resumed).await;
+            subscription = self.chain.registry.subscribe(scope.resource.kind(), filter.clone(), resumed).await;
         }
         let subscription = match subscription {
             // Kubernetes stays silent in this case. A longer watch gets the error, so that its client lists again.
-            Err(ApiError::Expired(_)) if resumed > self.registry.cache.revision() && timeout <= SHORTEST => {
+            Err(ApiError::Expired(_)) if resumed > self.chain.registry.cache.revision() && timeout <= SHORTEST => {
                 tokio::time::sleep(timeout).await;
                 return Ok(answer::whole(200, answer::JSON, ""));
             }
@@ -79,7 +79,7 @@ impl KubernetesApi {
             }
             other => other?,
         };
-        let (cache, refused) = (Arc::clone(&self.registry.cache), until_refused(&request));
+        let (cache, refused) = (Arc::clone(&self.chain.registry.cache), until_refused(&request));
         let end = async move {
             tokio::select! {
                 () = tokio::time::sleep(timeout) => None,
@@ -164,14 +164,18 @@ impl Watch {
     async fn write_events(&mut self, out: &mut Vec<u8>) -> Result<(), ApiError> {
         if let ApiResource::Custom(served) = &mut self.scope.resource {
             // With an outdated definition, the client would not get new fields.
-            let newest =
-                self.api.extensions.custom_version(&served.version().api_version, served.definition.plural()).await?;
+            let newest = self
+                .api
+                .chain
+                .extensions
+                .custom_version(&served.version().api_version, served.definition.plural())
+                .await?;
             newest.into_iter().for_each(|newest| *served = newest);
         }
         let count = piece_length(self.waiting.iter().map(|delivery| delivery.entry.as_ref()));
         let deliveries: Vec<Delivery> = self.waiting.drain(..count).collect();
         let entries: Vec<_> = deliveries.iter().filter_map(|delivery| delivery.entry.clone()).collect();
-        let mut objects = objects(&self.api.extensions, &self.scope, &entries).await?.into_iter();
+        let mut objects = objects(&self.api.chain.extensions, &self.scope, &entries).await?.into_iter();
         for delivery in deliveries {
             let Some((revision, object)) = delivery.entry.and_then(|entry| Some((entry.revision, objects.next()?)))
             else {
@@ -187,7 +191,7 @@ impl Watch {
                     self.mark_if_gone(&mut object);
                 }
                 out.extend(format!(r#"{{"type":"{}","object":"#, kind.as_str_name()).as_bytes());
-                self.format.write_one(out, &self.scope, object, self.api.registry.now());
+                self.format.write_one(out, &self.scope, object, self.api.chain.registry.now());
                 out.extend(b"}\n");
                 // A client of a plain watch may rely on the columns of each event, which version 0.1.1 has sent.
                 if let (OutputFormat::Table { has_columns, .. }, true) = (&mut self.format, self.marks_initial_events) {
@@ -204,11 +208,11 @@ impl Watch {
         if object.as_pod().is_none() || object.meta().deletion_timestamp.is_some() {
             return;
         }
-        let present = self.api.registry.cache.get(Kind::Pod, &object.key());
+        let present = self.api.chain.registry.cache.get(Kind::Pod, &object.key());
         if present.is_none_or(|pod| pod.object.meta().uid != object.meta().uid)
             && let Some(meta) = object.meta_mut()
         {
-            meta.deletion_timestamp = Some(self.api.registry.now());
+            meta.deletion_timestamp = Some(self.api.chain.registry.now());
             meta.deletion_grace_period_seconds = Some(0);
         }
     }

@@ -71,7 +71,7 @@ impl KubernetesApi {
             self.store_new(&params.request(Operation::Create, scope), scope.object(json, call)?).await
         };
         let object = created.await.map_err(|error| scope.failure(error, &name))?;
-        Ok(format.answer(201, scope, object, self.registry.now()))
+        Ok(format.answer(201, scope, object, self.chain.registry.now()))
     }
 
     /// `request` is a creation, or an update that has not found its object.
@@ -84,7 +84,7 @@ impl KubernetesApi {
         };
         notes::audit(|facts| stored.key.rsplit('/').next().unwrap_or_default().clone_into(&mut facts.name));
         notes::add(|notes| notes.warnings.extend(warnings.iter().map(ToString::to_string)));
-        self.extensions.convert_one(request.resource.custom(), stored.object()?).await
+        self.chain.extensions.convert_one(request.resource.custom(), stored.object()?).await
     }
 
     /// Updates, patches or applies an object, or a part of it.
@@ -110,7 +110,7 @@ impl KubernetesApi {
         if call.subresource.is_empty() {
             scope.warn_if_idle();
         }
-        Ok(format.answer(code, scope, object, self.registry.now()))
+        Ok(format.answer(code, scope, object, self.chain.registry.now()))
     }
 
     /// Changes an object by a server-side apply, or creates it. Returns the HTTP code too.
@@ -123,7 +123,7 @@ impl KubernetesApi {
     ) -> Result<(u16, Object), ApiError> {
         let key = scope.key(call)?;
         let update = WriteRequest { is_apply: true, ..params.request(Operation::Update, scope) };
-        let apply = Apply::new(scope, call, body, update.field_owner(self.registry.now()))?;
+        let apply = Apply::new(scope, call, body, update.field_owner(self.chain.registry.now()))?;
         let applied = |old: &Object| apply.onto(Some(old));
         match self.chain.update(&update, &key, &applied).await {
             Err(error) if update.creates_after(&error) => {}

@@ -12,15 +12,13 @@ use hyper::body::Incoming;
 use minipod_apiserver_auth::Recheck;
 use minipod_apiserver_http::{Answer, Call, Failure, answer};
 use minipod_apiserver_kinds::Subresource;
+use minipod_apiserver_outbound::{
+    aggregated::AggregatedServer,
+    dial::{self, Connection},
+};
 use minipod_apiserver_storage::keys;
 use minipod_apiserver_tunnels::Party;
-use minipod_apiserver_write::{
-    extensions::{
-        aggregated::Backend,
-        dial::{self, Connection},
-    },
-    request::{Operation, WriteRequest},
-};
+use minipod_apiserver_write::request::{Operation, WriteRequest};
 use minipod_proto::{Kind, v1::Pod};
 use tonic::{
     body::Body,
@@ -43,7 +41,7 @@ impl KubernetesApi {
         let connect =
             WriteRequest::by_client(&user, Operation::Connect, kind).with_subresource(Subresource::Action("proxy"));
         self.chain.admit_action(&connect, &key, &options).await?;
-        let target = self.registry.get_by_key(kind, &key).await?;
+        let target = self.chain.registry.get_by_key(kind, &key).await?;
         if let Some(node) = target.as_node() {
             return self.node_page(node, port, &call, request).await;
         }
@@ -56,10 +54,11 @@ impl KubernetesApi {
             answer.headers_mut().extend(location.map(|location| (header::LOCATION, location)));
             return Ok(answer);
         }
-        let connection = match Pod::try_from(target) {
-            Ok(pod) => self.extensions.to_pod(Party::user(&user), &pod, port).await?,
-            Err(_) => self.extensions.to_service(Party::user(&user), &call.namespace, name, port).await?,
+        let (pod, port) = match Pod::try_from(target) {
+            Ok(pod) => (Box::new(pod), port.to_owned()),
+            Err(_) => self.outbound.pod_of_service(&call.namespace, name, port).await?,
         };
+        let connection = self.outbound.to_pod(Party::user(&user), &pod, &port).await?;
         let path = format!("/{}", call.rest.strip_prefix('/').unwrap_or_default());
         let own_path = HeaderValue::try_from(request.uri().path());
         let mut request = for_pod(request, &path)?;
@@ -78,17 +77,21 @@ impl KubernetesApi {
         if let Some(protocol) = protocol {
             let refused = until_refused(&request);
             let switch = |request| async move {
-                upgrade::pass_on(connection, request, protocol, refused).await.map_err(unreachable)
+                upgrade::pass_on(connection, request, protocol, refused)
+                    .await
+                    .map_err(|error| unreachable(error.to_string()))
             };
             return while_allowed(request, switch).await;
         }
         let is_head = request.method() == Method::HEAD;
-        let send = |request| async move { dial::send(connection, request).await.map_err(unreachable) };
+        let send = |request| async move {
+            dial::send(connection, request).await.map_err(|error| unreachable(error.to_string()))
+        };
         links::rewrite(while_allowed(request, send).await?, &prefix, is_head).await
     }
 
     /// The server of the APIService that a request is for, if there is one.
-    pub(super) fn backend_of(&self, request: &Request) -> Option<Arc<Backend>> {
+    pub(super) fn aggregated_server_of(&self, request: &Request) -> Option<AggregatedServer> {
         let path = request.uri().path();
         let mut parts = path.strip_prefix("/openapi/v3").unwrap_or(path).strip_prefix("/apis/")?.splitn(3, '/');
         let (group, version, rest) = (parts.next()?, parts.next()?, parts.next().unwrap_or_default());
@@ -98,15 +101,15 @@ impl KubernetesApi {
         // The server might resolve `..`, and reach other objects than the guard has allowed.
         let has_dots =
             || rest.split('/').any(|part| matches!(&*part.to_ascii_lowercase().replace("%2e", "."), "." | ".."));
-        self.extensions.backend(group, version).filter(|_| is_checked && !has_dots())
+        self.outbound.server_of(group, version).filter(|_| is_checked && !has_dots())
     }
 
-    pub(super) async fn aggregate(&self, backend: Arc<Backend>, request: Request) -> Result<Answer, Failure> {
+    pub(super) async fn aggregate(&self, server: AggregatedServer, request: Request) -> Result<Answer, Failure> {
         let user = user(&request)?;
         let path = request.uri().path().to_owned();
         let send = |request| async move {
-            self.extensions.forward(&backend, &user, request).await.map_err(|why| {
-                let message = format!("the server of {} does not answer: {why}", backend.api_version);
+            self.outbound.forward(&server, &user, request).await.map_err(|why| {
+                let message = format!("the server of {} does not answer: {why}", server.api_version);
                 Failure::new(503, "ServiceUnavailable", message)
             })
         };

@@ -5,7 +5,7 @@
 
 use std::{sync::Arc, time::Duration};
 
-use minipod_apiserver_write::extensions::dial::Connection;
+use minipod_apiserver_outbound::dial::Connection;
 use minipod_component_base::unverified_tls::AnyCertificate;
 use rustls::{ClientConfig, crypto::ring::default_provider, pki_types::ServerName};
 use tokio_rustls::TlsConnector;

@@ -3,7 +3,7 @@
 use futures_util::future::BoxFuture;
 use hyper::body::Incoming;
 use hyper_util::rt::TokioIo;
-use minipod_apiserver_write::extensions::dial::Connection;
+use minipod_apiserver_outbound::dial::{self, Connection};
 use tonic::{
     Status,
     codegen::http::{HeaderValue, Response, StatusCode, header},
@@ -23,14 +23,11 @@ pub async fn pass_on(
     mut request: Request,
     protocol: HeaderValue,
     refused: BoxFuture<'static, Status>,
-) -> Result<Response<Incoming>, String> {
+) -> hyper::Result<Response<Incoming>> {
     let client = hyper::upgrade::on(&mut request);
     request.headers_mut().insert(header::CONNECTION, HeaderValue::from_static("Upgrade"));
     request.headers_mut().insert(header::UPGRADE, protocol);
-    let (mut sender, driver) =
-        hyper::client::conn::http1::handshake(TokioIo::new(connection)).await.map_err(|error| error.to_string())?;
-    tokio::spawn(driver.with_upgrades());
-    let mut answer = sender.send_request(request).await.map_err(|error| error.to_string())?;
+    let mut answer = dial::send(connection, request).await?;
     if answer.status() == StatusCode::SWITCHING_PROTOCOLS {
         let pod = hyper::upgrade::on(&mut answer);
         let copy = async move {

@@ -32,7 +32,7 @@ where
     if !wants_websocket(request.headers()) {
         return answer(request).await;
     }
-    let mut upgrade = Upgrade::accept_in_place(&mut request, &PROTOCOLS, "")?;
+    let mut upgrade = Upgrade::accept(&mut request, &PROTOCOLS, "")?;
     if content == Content::Events {
         upgrade.framing = Framing::Text;
     }

@@ -49,8 +49,8 @@ enum Channel {
 }
 
 impl KubernetesApi {
-    pub(crate) async fn exec(&self, call: &Call, request: Request) -> Result<Answer, Failure> {
-        let (user, upgrade) = (crate::user(&request)?, Upgrade::accept(request, &IN_WEBSOCKET, V4)?);
+    pub(crate) async fn exec(&self, call: &Call, mut request: Request) -> Result<Answer, Failure> {
+        let (user, upgrade) = (crate::user(&request)?, Upgrade::accept(&mut request, &IN_WEBSOCKET, V4)?);
         let [stdin, stdout, stderr, tty] = ["stdin", "stdout", "stderr", "tty"].map(|name| call.query.is_on(name));
         let (namespace, pod, container) =
             (call.namespace.clone(), call.name.clone(), call.query.text("container").into());
@@ -58,24 +58,11 @@ impl KubernetesApi {
         let outputs = Outputs { stdout, stderr, tty };
         let output = if call.subresource == "exec" {
             let command = call.query.all("command").map(str::to_owned).collect();
-            self.pods
-                .open_exec(
-                    &user,
-                    ExecStart { namespace, pod, container, command, stdin, tty, size: None },
-                    outputs,
-                    input,
-                )
-                .await?
+            let start = ExecStart { namespace, pod, container, command, stdin, tty, size: None };
+            self.pods.open_exec(&user, start, outputs, input).await?
         } else {
-            self.pods
-                .open_attach(
-                    &user,
-                    AttachStart { namespace, pod, container, stdin, size: None, from_start: true },
-                    outputs,
-                    Detach::AfterInput,
-                    input,
-                )
-                .await?
+            let start = AttachStart { namespace, pod, container, stdin, size: None, from_start: true };
+            self.pods.open_attach(&user, start, outputs, Detach::AfterInput, input).await?
         };
         let channels = [
             (Channel::Stdin, stdin),

@@ -61,15 +61,6 @@ impl Upgrade {
     /// Checks an upgrade request, and chooses the protocol. `in_websocket` lists the protocols that the server supports
     /// within WebSocket. `in_spdy` is its protocol within SPDY.
     pub fn accept(
-        mut request: Request,
-        in_websocket: &[&'static str],
-        in_spdy: &'static str,
-    ) -> Result<Upgrade, Failure> {
-        Upgrade::accept_in_place(&mut request, in_websocket, in_spdy)
-    }
-
-    /// As [`Upgrade::accept`], for a caller that still needs the request.
-    pub fn accept_in_place(
         request: &mut Request,
         in_websocket: &[&'static str],
         in_spdy: &'static str,

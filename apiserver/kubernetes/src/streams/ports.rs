@@ -34,8 +34,8 @@ const MAX_CONNECTIONS: usize = 4_096;
 const INPUT_BYTES: usize = 32 << 10;
 
 impl KubernetesApi {
-    pub(crate) fn port_forward(self: Arc<Self>, call: Call, request: Request) -> Result<Answer, Failure> {
-        let (user, upgrade) = (user(&request)?, Upgrade::accept(request, &IN_WEBSOCKET, IN_SPDY)?);
+    pub(crate) fn port_forward(self: Arc<Self>, call: Call, mut request: Request) -> Result<Answer, Failure> {
+        let (user, upgrade) = (user(&request)?, Upgrade::accept(&mut request, &IN_WEBSOCKET, IN_SPDY)?);
         let ports = call.query.all("ports").flat_map(|ports| ports.split(','));
         let ports = ports.map(|port| port.parse().map_err(|_| Failure::found("ports", port, "a number up to 65535")));
         let ports: Vec<u16> = ports.collect::<Result<_, _>>()?;

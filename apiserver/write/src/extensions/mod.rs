@@ -1,31 +1,24 @@
-//! The extensions that users add to the API: custom kinds, APIServices, webhooks and admission policies.
+//! The extensions that users add to the API: custom kinds, webhooks and admission policies.
 //!
 //! | file | what it does |
 //! |---|---|
 //! | `custom.rs` | finds the definitions of custom kinds, and converts objects between their versions |
-//! | `aggregated.rs` | passes requests on to the servers of APIServices |
 //! | `webhook_rules.rs` | decides which webhooks get a request |
 //! | `webhooks.rs` | calls these webhooks |
+//! | `webhook_call.rs` | sends one review, and checks that the answer belongs to it |
 //! | `webhook_response.rs` | reads the response of a webhook |
 //! | `webhook_metrics.rs` | counts and times these calls |
 //! | `review.rs` | describes a write for webhooks and policies |
 //! | `policies.rs` | runs the ValidatingAdmissionPolicies |
 //! | `type_checking.rs` | checks the types in the expressions of a policy |
 //! | `scale.rs` | shows an object as a `Scale` |
-//! | `dial.rs` | sends HTTP requests to a URL, or to a pod through the tunnel of its node |
-//! | `pool.rs` | keeps the connections between two requests |
-//! | `adapters.rs` | reads custom and external metrics for the autoscalers |
 
-mod adapters;
-pub mod aggregated;
 mod custom;
-pub mod dial;
-pub mod pod_connection;
 mod policies;
-mod pool;
 mod review;
 pub mod scale;
 mod type_checking;
+mod webhook_call;
 mod webhook_metrics;
 mod webhook_response;
 mod webhook_rules;
@@ -42,13 +35,12 @@ use std::{
 use minipod_apiserver_auth::Access;
 use minipod_apiserver_cache::entry::CachedObject;
 use minipod_apiserver_custom::Definition;
-use minipod_apiserver_pki::PkiSlot;
-use minipod_apiserver_policies::{Binding, Policy};
+use minipod_apiserver_policies::{Binding, Policy, Webhook};
 use minipod_apiserver_storage::error::ApiError;
-use minipod_apiserver_tunnels::Tunnels;
 use minipod_component_base::metrics::Registry as Metrics;
 use minipod_proto::Kind;
 
+pub use self::webhook_call::{SendError, WebhookSender};
 pub(crate) use self::{custom::validate_custom, review::Payload};
 use crate::registry::Registry;
 
@@ -72,48 +64,36 @@ const EXEMPT: [Kind; 4] = [
 /// The extensions of the API. It reads them from the cache.
 pub struct Extensions {
     registry: Arc<Registry>,
-    tunnels: Arc<Tunnels>,
-    pki: PkiSlot,
+    sender: Arc<dyn WebhookSender>,
     access: Arc<Access>,
     policies: Parsed<Policy>,
     bindings: Parsed<Binding>,
     definitions: Parsed<Definition>,
-    backends: Parsed<aggregated::Backend>,
-    adapters: adapters::Adapters,
-    pool: pool::Pool,
     webhook_metrics: webhook_metrics::WebhookMetrics,
-    offers: Mutex<Arc<aggregated::Offers>>,
-    mutating: Parsed<Vec<Arc<webhook_rules::Webhook>>>,
-    validating: Parsed<Vec<Arc<webhook_rules::Webhook>>>,
+    mutating: Parsed<Vec<Arc<Webhook>>>,
+    validating: Parsed<Vec<Arc<Webhook>>>,
     /// Whether the cache has caught up with the store since this server started.
     are_loaded: AtomicBool,
 }
 
 impl Extensions {
-    /// Makes the extensions. Requests reach pods through `tunnels`.
+    /// Makes the extensions. Reviews reach their webhooks through `sender`.
     pub fn new(
         registry: Arc<Registry>,
-        tunnels: Arc<Tunnels>,
-        pki: PkiSlot,
+        sender: Arc<dyn WebhookSender>,
         access: Arc<Access>,
         metrics: Arc<Metrics>,
     ) -> Extensions {
-        let (definitions, backends, offers, mutating, validating) = Default::default();
         Extensions {
             registry,
-            tunnels,
-            pki,
+            sender,
             access,
             policies: Parsed::default(),
             bindings: Parsed::default(),
-            definitions,
-            backends,
-            adapters: Default::default(),
-            pool: Default::default(),
+            definitions: Parsed::default(),
             webhook_metrics: webhook_metrics::WebhookMetrics::new(metrics),
-            offers,
-            mutating,
-            validating,
+            mutating: Parsed::default(),
+            validating: Parsed::default(),
             are_loaded: AtomicBool::new(false),
         }
     }

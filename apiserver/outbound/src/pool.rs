@@ -18,7 +18,7 @@ use tonic::{
     codegen::http::{Request, Response},
 };
 
-use super::dial::Connection;
+use crate::dial::{CallError, Connection};
 
 /// Maximum number of idle connections to one peer: a small part of the connections that a node gives one party.
 const IDLE_FOR_EACH: usize = 16;
@@ -31,7 +31,7 @@ const MAX_AGE: Duration = Duration::from_secs(300);
 
 /// Everything that two requests must share to share a connection.
 #[derive(PartialEq)]
-pub(super) struct Peer {
+pub(crate) struct Peer {
     /// The name that the server's certificate must have.
     pub host: String,
     pub port: String,
@@ -42,7 +42,7 @@ pub(super) struct Peer {
 }
 
 /// A request to a peer.
-pub(super) enum Outgoing {
+pub(crate) enum Outgoing {
     /// A request that does no harm if the peer gets it twice.
     Repeatable(Request<Bytes>),
     /// Any other request. It gets a new connection, because the peer may just be closing an idle one.
@@ -63,7 +63,7 @@ struct Idle {
 
 /// The idle connections, with the most recently used one last.
 #[derive(Clone, Default)]
-pub(super) struct Pool(Arc<Mutex<Vec<Idle>>>);
+pub(crate) struct Pool(Arc<Mutex<Vec<Idle>>>);
 
 impl Pool {
     /// Sends a request of HTTP/1.1. It awaits `connect` only if no kept connection brings an answer.
@@ -71,8 +71,8 @@ impl Pool {
         &self,
         peer: Peer,
         request: Outgoing,
-        connect: BoxFuture<'_, Result<Box<dyn Connection>, String>>,
-    ) -> Result<Response<Incoming>, String> {
+        connect: BoxFuture<'_, Result<Box<dyn Connection>, CallError>>,
+    ) -> Result<Response<Incoming>, CallError> {
         let with_body = |request: Request<Bytes>| request.map(|bytes| Body::new(Full::new(bytes)));
         let request = match request {
             Outgoing::Once(request) => request,
@@ -86,13 +86,12 @@ impl Pool {
                 with_body(request)
             }
         };
-        let failed = |error: hyper::Error| error.to_string();
-        let (mut sender, driver) = http1::handshake(TokioIo::new(connect.await?)).await.map_err(failed)?;
+        let (mut sender, driver) = http1::handshake(TokioIo::new(connect.await?)).await?;
         // The task ends when the sender is dropped, or an answer is dropped before its end.
         tokio::spawn(driver);
-        sender.ready().await.map_err(failed)?;
+        sender.ready().await?;
         let opened = Instant::now();
-        let answer = sender.send_request(request).await.map_err(failed)?;
+        let answer = sender.send_request(request).await?;
         tokio::spawn(self.clone().keep(peer, Link { sender, opened }));
         Ok(answer)
     }

@@ -1,7 +1,8 @@
 //! Reads metrics for the autoscalers from *adapters*: the servers of the APIServices for custom and external metrics.
 
-use std::{sync::Arc, time::Duration};
+use std::time::Duration;
 
+use minipod_apiserver_write::extensions::Extensions;
 use minipod_decisions::autoscaler::{Query, Reference, Sample, Subject};
 use minipod_identity::User;
 use minipod_proto::{Kind, names, quantity::Quantity};
@@ -14,7 +15,7 @@ use tonic::{
     codegen::http::{Request, header},
 };
 
-use super::{Extensions, aggregated::Backend, dial};
+use crate::{Outbound, aggregated::AggregatedServer, dial};
 
 /// Time limit for one metric, with the wait for its turn. It is shorter than the period of the autoscalers.
 const TIMEOUT: Duration = Duration::from_secs(10);
@@ -31,7 +32,7 @@ struct Api {
     turns: Semaphore,
 }
 
-pub(super) struct Adapters {
+pub(crate) struct Adapters {
     custom: Api,
     external: Api,
 }
@@ -70,80 +71,87 @@ impl Item {
     }
 }
 
-impl Extensions {
+impl Outbound {
     /// The present values of a metric in a namespace.
     ///
     /// # Errors
-    /// When there is no adapter, or it gives no valid answer in time.
-    pub async fn read_metric(&self, namespace: &str, query: &Query) -> Result<Vec<Sample>, String> {
+    /// The message for the autoscaler's condition, when there is no adapter, or it gives no valid answer in time.
+    pub async fn read_metric(
+        &self,
+        extensions: &Extensions,
+        namespace: &str,
+        query: &Query,
+    ) -> Result<Vec<Sample>, String> {
         let api = if query.subject == Subject::External { &self.adapters.external } else { &self.adapters.custom };
-        let backend = self.adapter(api)?;
-        let path = format!("/apis/{}/namespaces/{namespace}/{}", backend.api_version, self.path_of(query)?);
+        let server = self.adapter(api)?;
+        let path = format!("/apis/{}/namespaces/{namespace}/{}", server.api_version, path_of(extensions, query)?);
         let fetch = async {
             let _turn = api.turns.acquire().await;
-            self.fetch_samples(&backend, &path).await
+            self.fetch_samples(&server, &path).await
         };
         let late = |_| Err(format!("no answer within {} s", TIMEOUT.as_secs()));
         let samples = tokio::time::timeout(TIMEOUT, fetch).await.unwrap_or_else(late);
-        samples.map_err(|why| format!("unable to fetch metrics from {}: {why}", backend.api_version))
+        samples.map_err(|why| format!("unable to fetch metrics from {}: {why}", server.api_version))
     }
 
     /// The adapter of the first version that is available, or else of the first that has an APIService.
-    fn adapter(&self, api: &Api) -> Result<Arc<Backend>, String> {
-        let offers = self.offers();
-        let backends = api.versions.iter().filter_map(|version| self.backend(api.group, version));
-        backends.min_by_key(|backend| !offers.contains_key(&backend.api_version)).ok_or_else(|| {
+    fn adapter(&self, api: &Api) -> Result<AggregatedServer, String> {
+        let answering = self.served_resources();
+        let servers = api.versions.iter().filter_map(|version| self.server_of(api.group, version));
+        servers.min_by_key(|server| !answering.contains_key(&server.api_version)).ok_or_else(|| {
             format!("no APIService serves {}: install an adapter, such as KEDA or prometheus-adapter", api.group)
         })
     }
 
-    /// The part of a metric's URL after the namespace.
-    fn path_of(&self, query: &Query) -> Result<String, String> {
-        let metric = segment(&query.metric)?;
-        let (path, labels, metric_labels) = match &query.subject {
-            Subject::External => (metric, &*query.selector, ""),
-            Subject::Pods(selector) => (format!("pods/*/{metric}"), &**selector, &*query.selector),
-            // An autoscaler gets the metrics of its own namespace, whichever name it asks for.
-            Subject::Object(object) if object.kind == "Namespace" && object.group().is_empty() => {
-                (format!("metrics/{metric}"), "", &*query.selector)
-            }
-            Subject::Object(object) => {
-                let resource = segment(&self.resource_name(object)?)?;
-                (format!("{resource}/{}/{metric}", segment(&object.name)?), "", &*query.selector)
-            }
-        };
-        let parameters: Vec<String> = [("labelSelector", labels), ("metricLabelSelector", metric_labels)]
-            .iter()
-            .filter(|(_, value)| !value.is_empty())
-            .map(|(name, value)| format!("{name}={}", utf8_percent_encode(value, ESCAPED)))
-            .collect();
-        Ok(if parameters.is_empty() { path } else { format!("{path}?{}", parameters.join("&")) })
-    }
-
-    /// The plural of an object's kind with its group, such as `ingresses.networking.k8s.io`.
-    fn resource_name(&self, object: &Reference) -> Result<String, String> {
-        let group = object.group();
-        let built_in = Kind::from_name(&object.kind).filter(|kind| kind.group() == group);
-        match built_in.map(Kind::plural) {
-            Some(plural) if group.is_empty() => Ok(plural.to_owned()),
-            Some(plural) => Ok(format!("{plural}.{group}")),
-            None => self.custom_kind(object).map(|version| version.name()),
-        }
-    }
-
-    async fn fetch_samples(&self, backend: &Backend, path: &str) -> Result<Vec<Sample>, String> {
+    async fn fetch_samples(&self, server: &AggregatedServer, path: &str) -> Result<Vec<Sample>, String> {
         // The charts of adapters bind their roles to this account, which Kubernetes' controller has.
         let user = User::service_account("kube-system", "horizontal-pod-autoscaler");
         let request = Request::get(path).header(header::ACCEPT, "application/json").body(Body::empty());
-        let answer = self.forward(backend, &user, request.map_err(|error| error.to_string())?).await?;
+        let answer = self.forward(server, &user, request.map_err(|error| error.to_string())?).await;
+        let answer = answer.map_err(|error| error.to_string())?;
         let status = answer.status();
-        let answer = serde_json::from_slice::<Answer>(&dial::read_body(answer).await?);
+        let answer =
+            serde_json::from_slice::<Answer>(&dial::read_body(answer).await.map_err(|error| error.to_string())?);
         if !status.is_success() {
-            let message = answer.ok().and_then(|it| it.message).map(|message| format!(": {message:.500}"));
+            let message = answer.ok().and_then(|answer| answer.message).map(|message| format!(": {message:.500}"));
             return Err(format!("it answers with {status}{}", message.unwrap_or_default()));
         }
         let answer = answer.map_err(|error| format!("its answer is no list of metrics: {:.200}", error.to_string()))?;
         answer.items.into_iter().flatten().map(Item::sample).collect()
+    }
+}
+
+/// The part of a metric's URL after the namespace.
+fn path_of(extensions: &Extensions, query: &Query) -> Result<String, String> {
+    let metric = segment(&query.metric)?;
+    let (path, labels, metric_labels) = match &query.subject {
+        Subject::External => (metric, &*query.selector, ""),
+        Subject::Pods(selector) => (format!("pods/*/{metric}"), &**selector, &*query.selector),
+        // An autoscaler gets the metrics of its own namespace, whichever name it asks for.
+        Subject::Object(object) if object.kind == "Namespace" && object.group().is_empty() => {
+            (format!("metrics/{metric}"), "", &*query.selector)
+        }
+        Subject::Object(object) => {
+            let resource = segment(&resource_name(extensions, object)?)?;
+            (format!("{resource}/{}/{metric}", segment(&object.name)?), "", &*query.selector)
+        }
+    };
+    let parameters: Vec<String> = [("labelSelector", labels), ("metricLabelSelector", metric_labels)]
+        .iter()
+        .filter(|(_, value)| !value.is_empty())
+        .map(|(name, value)| format!("{name}={}", utf8_percent_encode(value, ESCAPED)))
+        .collect();
+    Ok(if parameters.is_empty() { path } else { format!("{path}?{}", parameters.join("&")) })
+}
+
+/// The plural of an object's kind with its group, such as `ingresses.networking.k8s.io`.
+fn resource_name(extensions: &Extensions, object: &Reference) -> Result<String, String> {
+    let group = object.group();
+    let built_in = Kind::from_name(&object.kind).filter(|kind| kind.group() == group);
+    match built_in.map(Kind::plural) {
+        Some(plural) if group.is_empty() => Ok(plural.to_owned()),
+        Some(plural) => Ok(format!("{plural}.{group}")),
+        None => extensions.custom_kind(object).map(|version| version.name()),
     }
 }
 

@@ -1,0 +1,156 @@
+//! Connects to pods. The machine of an API server may have no way to them. So a connection goes through the tunnel of
+//! the pod's node, as for port-forward. For a Service, the server finds a ready pod by the Service's selector.
+
+use std::{
+    io,
+    pin::Pin,
+    sync::{Arc, OnceLock},
+    task::{Context, Poll, ready},
+};
+
+use bytes::BytesMut;
+use futures_util::future::BoxFuture;
+use minipod_api_types::{IntOrString, ParsedContent, Service, ServicePort, ServiceType};
+use minipod_apiserver_cache::Filter;
+use minipod_apiserver_storage::{error::ApiError, keys};
+use minipod_apiserver_tunnels::{
+    Party,
+    streams::{Output, connect},
+};
+use minipod_proto::{
+    Kind, Resource,
+    v1::{Pod, PortFrame, PortStart, open_stream::Request as Opening, port_frame::Frame},
+};
+use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, DuplexStream, ReadBuf};
+use tokio_stream::StreamExt;
+
+use crate::Outbound;
+
+/// Maximum size of a piece of data on its way to a pod.
+const PIECE_BYTES: usize = 32 << 10;
+
+impl Outbound {
+    /// Chooses a ready pod of a Service at random. `port` is the number or the name of a port of the Service; empty:
+    /// the first. Returns the pod, and the number or the name of the pod's port.
+    ///
+    /// # Errors
+    /// When the Service lacks the port or a ready pod.
+    pub async fn pod_of_service(
+        &self,
+        namespace: &str,
+        name: &str,
+        port: &str,
+    ) -> Result<(Box<Pod>, String), ApiError> {
+        let key = keys::object_key(Kind::Service, namespace, name)?;
+        let mut service = ParsedContent::<Service>::of(&self.registry.get_by_key(Kind::Service, &key).await?);
+        // A call also reaches the pods of an alias that has a selector.
+        service.value.spec.r#type = ServiceType::ClusterIP;
+        let lacks = |what: &str| ApiError::Unavailable(format!("service {key} has no {what}"));
+        let is_meant = |own: &&ServicePort| port.is_empty() || own.name == port || port.parse() == Ok(own.port);
+        let meant = service.value.spec.ports.iter().find(is_meant).ok_or_else(|| lacks(&format!("port {port:.64}")))?;
+        let labels = service.pod_selector().ok_or_else(|| lacks("selector"))?;
+        let (entries, _) =
+            self.registry.cache.list(Kind::Pod, &Filter { labels, ..Filter::parse(Kind::Pod, namespace, "", "")? });
+        let pods = entries.iter().filter_map(|entry| entry.object.as_pod());
+        let ready: Vec<&Pod> = pods.filter(|pod| pod.condition_true("Ready") && !pod.is_terminating()).collect();
+        let random = usize::from(uuid::Uuid::new_v4().as_bytes()[0]);
+        let chosen = random.checked_rem(ready.len()).ok_or_else(|| lacks("ready pod"))?;
+        let target = match meant.target_port() {
+            IntOrString::Int(number) => number.to_string(),
+            IntOrString::String(name) => name.clone(),
+        };
+        Ok((Box::new(ready[chosen].clone()), target))
+    }
+
+    /// Connects to a pod. `port` is a number, or the name of a container's port; empty: its first port, or 80.
+    ///
+    /// # Errors
+    /// When the pod lacks the port, or its node cannot be reached.
+    pub fn to_pod<'a>(
+        &'a self,
+        party: Party,
+        pod: &'a Pod,
+        port: &'a str,
+    ) -> BoxFuture<'a, Result<PodConnection, ApiError>> {
+        Box::pin(async move {
+            let declared = pod.serving_ports().find(|own| port.is_empty() || own.name == port);
+            let declared = declared.and_then(|own| u16::try_from(own.container_port).ok());
+            let number = declared.or(port.parse().ok()).or(port.is_empty().then_some(80));
+            let number =
+                number.ok_or_else(|| ApiError::Invalid(format!("port: pod {} has no port {port:.64}", pod.key())))?;
+            let node =
+                pod.node_name().ok_or_else(|| ApiError::Unavailable(format!("pod {} has no node yet", pod.key())))?;
+            let start =
+                PortStart { namespace: pod.namespace().to_owned(), pod: pod.name().to_owned(), port: number.into() };
+            let tunnel = self.tunnels.open_for(party, node, Opening::Port(start), pod.uid()).await?;
+            let (near, far) = tokio::io::duplex(2 * PIECE_BYTES);
+            let (from_near, to_near) = tokio::io::split(far);
+            // The sender lives as long as the near end sends. Its end also ends a pod's answer that nobody reads any
+            // more.
+            let (is_open, closed) = tokio::sync::oneshot::channel::<()>();
+            let input = futures_util::stream::unfold((from_near, is_open), async |(mut from_near, is_open)| {
+                let mut piece = BytesMut::with_capacity(PIECE_BYTES);
+                from_near.read_buf(&mut piece).await.ok().filter(|count| *count > 0)?;
+                Some((Ok(PortFrame { frame: Some(Frame::Data(piece.freeze())) }), (from_near, is_open)))
+            });
+            let failure = Arc::default();
+            let output = pass_on(connect(tunnel, Box::pin(input)), to_near, Arc::clone(&failure));
+            tokio::spawn(futures_util::future::select(Box::pin(output), closed));
+            Ok(PodConnection { stream: near, failure })
+        })
+    }
+}
+
+/// Writes the data from a pod, until the pod has no more.
+async fn pass_on(mut from_pod: Output<PortFrame>, mut to: impl AsyncWrite + Unpin, failure: Arc<OnceLock<String>>) {
+    let first = from_pod.next().await;
+    if let Some(Err(status)) = &first {
+        failure.get_or_init(|| status.message().to_owned());
+    }
+    let mut from_pod = tokio_stream::iter(first).chain(from_pod);
+    while let Some(Ok(PortFrame { frame })) = from_pod.next().await {
+        match frame {
+            Some(Frame::Data(data)) if to.write_all(&data).await.is_err() => break,
+            Some(Frame::Closed(_)) => break,
+            _ => {}
+        }
+    }
+    // This fails if the reader is gone, which is no problem.
+    let _ = to.shutdown().await;
+}
+
+/// A connection to a pod, through the tunnel of its node.
+pub struct PodConnection {
+    stream: DuplexStream,
+    /// The agent's reason, if the connection has failed before the pod sent anything. Reads and writes then fail with
+    /// this text too, but an HTTP client may replace it with its own.
+    pub failure: Arc<OnceLock<String>>,
+}
+
+impl PodConnection {
+    fn check(&self) -> io::Result<()> {
+        self.failure.get().map_or(Ok(()), |why| Err(io::Error::other(why.clone())))
+    }
+}
+
+impl AsyncRead for PodConnection {
+    fn poll_read(mut self: Pin<&mut Self>, context: &mut Context<'_>, into: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
+        let read = ready!(Pin::new(&mut self.stream).poll_read(context, into));
+        Poll::Ready(self.check().and(read))
+    }
+}
+
+impl AsyncWrite for PodConnection {
+    fn poll_write(mut self: Pin<&mut Self>, context: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
+        let written = ready!(Pin::new(&mut self.stream).poll_write(context, bytes));
+        Poll::Ready(self.check().and(written))
+    }
+
+    fn poll_flush(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
+        Pin::new(&mut self.stream).poll_flush(context)
+    }
+
+    fn poll_shutdown(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
+        Pin::new(&mut self.stream).poll_shutdown(context)
+    }
+}
