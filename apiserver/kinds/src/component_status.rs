@@ -1,10 +1,5 @@
 //! The strategy of ComponentStatuses. The server computes them, and stores none.
 
-use crate::{KindFacts, ObjectDraft, strategy::Strategy};
+use crate::KindFacts;
 
-pub struct ComponentStatusStrategy;
-
-impl Strategy for ComponentStatusStrategy {
-    type Resource = ObjectDraft;
-    const FACTS: KindFacts = KindFacts { verbs: "get list", ..KindFacts::DEFAULT };
-}
+pub const FACTS: KindFacts = KindFacts { verbs: "get list", ..KindFacts::DEFAULT };

@@ -1,10 +1,5 @@
 //! The strategy of ControllerRevisions.
 
-use crate::{KindFacts, ObjectDraft, strategy::Strategy};
+use crate::KindFacts;
 
-pub struct ControllerRevisionStrategy;
-
-impl Strategy for ControllerRevisionStrategy {
-    type Resource = ObjectDraft;
-    const FACTS: KindFacts = KindFacts { immutable: &["data"], ..KindFacts::DEFAULT };
-}
+pub const FACTS: KindFacts = KindFacts { immutable: &["data"], ..KindFacts::DEFAULT };

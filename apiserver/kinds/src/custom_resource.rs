@@ -22,9 +22,7 @@ impl Strategy for CustomResourceStrategy {
 
     fn set_defaults(&self, new: &mut ObjectDraft, context: &WriteContext) {
         if let Some(version) = context.custom_version {
-            let mut json = new.to_json();
-            version.complete(&mut json);
-            new.set_content(json);
+            new.edit_json(|json| version.complete(json));
         }
     }
 

@@ -47,8 +47,5 @@ impl Strategy for DefinitionStrategy {
 /// Sets the parts of the status that follow from the spec. A definition is served as soon as it is stored, so no
 /// controller has to do this later.
 fn derive_status(document: &mut ObjectDraft) {
-    let Ok(mut json) = document.read() else { return };
-    definition::set_status(&mut json);
-    document.set_content(json);
-    document.set_schema_defaults();
+    document.edit_json(definition::set_status);
 }

@@ -2,6 +2,7 @@
 
 use std::{borrow::Cow, sync::OnceLock};
 
+use minipod_api_types::{DecodedObject, KindContent, ParsedContent};
 use minipod_kube_schema::{defaults, meaning};
 use minipod_proto::{
     Kind,
@@ -12,9 +13,6 @@ use serde_json::Value as Json;
 
 /// An [`Object`] whose content, if it is a document, is parsed at the first use and printed at the last moment. So the
 /// steps of a write share one parse.
-///
-/// Code that reads the content as text gets the object from [`ObjectDraft::with_text`] or
-/// [`ObjectDraft::with_text_mut`].
 #[derive(Debug, Clone)]
 pub struct ObjectDraft {
     /// The text of a document is empty unless `is_printed`.
@@ -30,9 +28,15 @@ impl From<Object> for ObjectDraft {
     }
 }
 
+impl PartialEq for ObjectDraft {
+    fn eq(&self, other: &ObjectDraft) -> bool {
+        self.meta() == other.meta() && self.has_same_content(other)
+    }
+}
+
 impl ObjectDraft {
     /// Changes an object with functions that take a draft.
-    pub fn edit<T>(object: &mut Object, edit: impl FnOnce(&mut ObjectDraft) -> T) -> T {
+    pub(crate) fn edit<T>(object: &mut Object, edit: impl FnOnce(&mut ObjectDraft) -> T) -> T {
         let mut draft = ObjectDraft::from(std::mem::take(object));
         let result = edit(&mut draft);
         *object = draft.into_object();
@@ -77,6 +81,25 @@ impl ObjectDraft {
         self.parsed.get_or_init(parse).as_ref().unwrap_or(&Json::Null)
     }
 
+    /// The content in the type of its kind. A wrong value is 0, false or empty in it.
+    pub fn typed<T: KindContent>(&self) -> T {
+        self.typed_with_faults().value
+    }
+
+    /// As [`ObjectDraft::typed`], with the wrong values.
+    pub fn typed_with_faults<T: KindContent>(&self) -> ParsedContent<T> {
+        ParsedContent::of_json(self.content().clone())
+    }
+
+    /// A copy for a decision that reads the content as `T`, if the object has that kind.
+    pub fn to_decoded<T: KindContent>(&self) -> DecodedObject {
+        if self.kind_of() == Some(T::KIND) {
+            DecodedObject::with_content(self.to_object(), self.typed_with_faults::<T>())
+        } else {
+            self.to_object().into()
+        }
+    }
+
     /// The JSON form of the whole object.
     pub fn to_json(&self) -> Json {
         let mut json = self.without_content().to_json();
@@ -101,24 +124,17 @@ impl ObjectDraft {
         }
     }
 
-    /// The whole object. The parsed content stays for later steps.
-    pub fn with_text(&mut self) -> &Object {
-        if !self.is_printed {
-            self.set_text(Some(self.content().to_string()));
-        }
-        &self.object
-    }
-
-    /// The whole object. The caller may change its text, so a later step parses the text again.
-    pub fn with_text_mut(&mut self) -> &mut Object {
-        self.with_text();
-        self.parsed.take();
-        &mut self.object
+    /// As [`minipod_api_types::has_new_spec`].
+    pub fn has_new_spec(&self, old: &ObjectDraft) -> bool {
+        minipod_api_types::has_new_spec(&old.without_content(), &self.without_content())
+            || (self.meta().generation == 0 && old.content()["spec"] != self.content()["spec"])
     }
 
     /// The whole object.
     pub fn into_object(mut self) -> Object {
-        self.with_text();
+        if !self.is_printed {
+            self.set_text(Some(self.content().to_string()));
+        }
         self.object
     }
 
@@ -131,18 +147,19 @@ impl ObjectDraft {
         object
     }
 
-    /// As [`ObjectDraft::to_object`], for a document.
-    pub(crate) fn to_document(&self) -> Document {
-        Document::try_from(self.to_object()).unwrap_or_default()
-    }
-
+    /// Reads the object into a type that has its JSON form.
+    ///
+    /// # Errors
     /// As [`Document::read`].
-    pub(crate) fn read<T: DeserializeOwned>(&self) -> serde_json::Result<T> {
-        if self.content().is_null() { self.to_document().read() } else { serde_json::from_value(self.to_json()) }
+    pub fn read<T: DeserializeOwned>(&self) -> serde_json::Result<T> {
+        match self.object.as_document() {
+            Some(unreadable) if self.content().is_null() => unreadable.read(),
+            _ => serde_json::from_value(self.to_json()),
+        }
     }
 
     /// The object for rules that do not look at the content of a document. Its text may be missing.
-    pub(crate) fn maybe_without_text(&self) -> &Object {
+    pub fn maybe_without_text(&self) -> &Object {
         &self.object
     }
 
@@ -164,12 +181,23 @@ impl ObjectDraft {
 
     /// Changes the content, and sets the schema's defaults in the result. A text that is no JSON object stays as it is,
     /// and validation refuses it.
-    pub(crate) fn edit_content(&mut self, edit: impl FnOnce(&mut Json)) {
+    pub fn edit_content(&mut self, edit: impl FnOnce(&mut Json)) {
         let Some(kind) = self.kind_of() else { return };
         let Some(mut content) = self.take_content() else { return };
         edit(&mut content);
         defaults::apply_to_json(kind, self.meta_mut(), &mut content);
         self.set_content(content);
+    }
+
+    /// As [`ObjectDraft::edit_content`], for code that needs the JSON form of the whole object. Changes of the metadata
+    /// are lost.
+    pub fn edit_json(&mut self, edit: impl FnOnce(&mut Json)) {
+        if self.content().is_object() {
+            let mut json = self.to_json();
+            edit(&mut json);
+            self.set_content(json);
+            self.set_schema_defaults();
+        }
     }
 
     /// As [`defaults::apply`].
@@ -193,7 +221,7 @@ impl ObjectDraft {
     }
 
     /// Replaces the status. Null removes it.
-    pub(crate) fn set_status(&mut self, status: Json) {
+    pub fn set_status(&mut self, status: Json) {
         self.edit_content(|content| match content {
             Json::Object(fields) if status.is_null() => drop(fields.swap_remove("status")),
             _ => content["status"] = status,

@@ -1,11 +1,6 @@
 //! The strategy of FlowSchemas.
 
-use crate::{Generation, KindFacts, ObjectDraft, strategy::Strategy};
+use crate::{Generation, KindFacts};
 
-pub struct FlowSchemaStrategy;
-
-impl Strategy for FlowSchemaStrategy {
-    type Resource = ObjectDraft;
-    const FACTS: KindFacts =
-        KindFacts { generation: Generation::CountsSpec, status_metadata: &[], ..KindFacts::DEFAULT };
-}
+pub const FACTS: KindFacts =
+    KindFacts { generation: Generation::CountsSpec, status_metadata: &[], ..KindFacts::DEFAULT };

@@ -1,6 +1,6 @@
 //! The strategy of HorizontalPodAutoscalers. The write of a client gives a [`dormant`] one its effect.
 
-use minipod_kube_schema::dormant;
+use minipod_api_types::{HorizontalPodAutoscaler, dormant};
 
 use crate::{ObjectDraft, WriteContext, strategy::Strategy};
 
@@ -10,7 +10,7 @@ impl Strategy for HorizontalPodAutoscalerStrategy {
     type Resource = ObjectDraft;
 
     fn prepare_create(&self, new: &mut ObjectDraft, context: &WriteContext) {
-        if context.client.is_some() && dormant::has_later_features(&new.content()["spec"]) {
+        if context.client.is_some() && dormant::has_later_features(&new.typed::<HorizontalPodAutoscaler>().spec) {
             dormant::enforce(new.meta_mut());
         }
     }

@@ -1,10 +1,5 @@
 //! The strategy of Ingresses. The write chain has the rules that need the classes and the other Ingresses.
 
-use crate::{Generation, KindFacts, ObjectDraft, strategy::Strategy};
+use crate::{Generation, KindFacts};
 
-pub struct IngressStrategy;
-
-impl Strategy for IngressStrategy {
-    type Resource = ObjectDraft;
-    const FACTS: KindFacts = KindFacts { generation: Generation::CountsSpec, ..KindFacts::DEFAULT };
-}
+pub const FACTS: KindFacts = KindFacts { generation: Generation::CountsSpec, ..KindFacts::DEFAULT };

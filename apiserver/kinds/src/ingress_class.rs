@@ -1,11 +1,6 @@
 //! The strategy of IngressClasses.
 
-use crate::{Generation, KindFacts, ObjectDraft, strategy::Strategy};
+use crate::{Generation, KindFacts};
 
-pub struct IngressClassStrategy;
-
-impl Strategy for IngressClassStrategy {
-    type Resource = ObjectDraft;
-    const FACTS: KindFacts =
-        KindFacts { generation: Generation::CountsSpec, immutable: &["spec.controller"], ..KindFacts::DEFAULT };
-}
+pub const FACTS: KindFacts =
+    KindFacts { generation: Generation::CountsSpec, immutable: &["spec.controller"], ..KindFacts::DEFAULT };

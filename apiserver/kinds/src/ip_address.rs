@@ -1,10 +1,5 @@
 //! The strategy of IPAddresses.
 
-use crate::{KindFacts, ObjectDraft, strategy::Strategy};
+use crate::KindFacts;
 
-pub struct IpAddressStrategy;
-
-impl Strategy for IpAddressStrategy {
-    type Resource = ObjectDraft;
-    const FACTS: KindFacts = KindFacts { immutable: &["spec.parentRef"], ..KindFacts::DEFAULT };
-}
+pub const FACTS: KindFacts = KindFacts { immutable: &["spec.parentRef"], ..KindFacts::DEFAULT };

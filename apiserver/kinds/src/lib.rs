@@ -1,9 +1,10 @@
 //! The rules by which objects are written: defaults, the fields that belong to the server, and validation. The rules
 //! look at no other object and do no I/O. The write chain in minipod-apiserver-write calls them.
 //!
-//! Each kind has a [`Strategy`] in a file with the kind's name, and `strategy_of` lists them all. Kinds with the same
-//! rules share a file, such as Sidecar and ClusterSidecar. The folders `storage`, `claim_data` and `rbac` have families
-//! of kinds. The folder `shared` has the rules for all kinds. The rules work on a [`ObjectDraft`].
+//! Each kind has a [`Strategy`] in a file with the kind's name, and `strategy_of` lists them all. For a kind without
+//! code of its own, its [`KindFacts`] are the strategy. Kinds with the same rules share a file, such as Sidecar and
+//! ClusterSidecar. The folders `storage`, `claim_data` and `rbac` have families of kinds. The folder `shared` has the
+//! rules for all kinds. The rules work on an [`ObjectDraft`].
 #![forbid(unsafe_code)]
 
 mod api_service;
@@ -22,6 +23,8 @@ mod endpoints;
 mod event;
 mod facts;
 mod flow_schema;
+#[cfg(test)]
+mod hand_written_tests;
 mod horizontal_pod_autoscaler;
 mod ingress;
 mod ingress_class;
@@ -70,6 +73,7 @@ use minipod_proto::{Kind, defaults, problem::Problem, v1::Object};
 pub use self::{
     draft::ObjectDraft,
     facts::{Generation, KindFacts},
+    priority_class::BUILT_IN_CLASSES,
     shared::{
         create::prepare_create,
         document::{check_content, set_status},
@@ -89,42 +93,42 @@ fn strategy_of(kind: Kind) -> &'static dyn AnyStrategy {
         Kind::Pod => &pod::PodStrategy,
         Kind::Node => &node::NodeStrategy,
         Kind::Namespace => &namespace::NamespaceStrategy,
-        Kind::Event => &event::EventStrategy,
-        Kind::ConfigMap => &strategy::SharedRulesOnly,
+        Kind::Event => &event::FACTS,
+        Kind::ConfigMap => &KindFacts::DEFAULT,
         Kind::Secret => &secret::SecretStrategy,
         Kind::PriorityClass => &priority_class::PriorityClassStrategy,
         Kind::PodDisruptionBudget => &pod_disruption_budget::BudgetStrategy,
         Kind::PersistentVolumeClaim => &persistent_volume_claim::ClaimStrategy,
-        Kind::ServiceAccount => &service_account::ServiceAccountStrategy,
+        Kind::ServiceAccount => &service_account::FACTS,
         Kind::Role => &rbac::RbacStrategy::<Role>(PhantomData),
         Kind::ClusterRole => &rbac::RbacStrategy::<ClusterRole>(PhantomData),
         Kind::RoleBinding => &rbac::RbacStrategy::<RoleBinding>(PhantomData),
         Kind::ClusterRoleBinding => &rbac::RbacStrategy::<ClusterRoleBinding>(PhantomData),
-        Kind::Lease => &lease::LeaseStrategy,
+        Kind::Lease => &lease::FACTS,
         Kind::CustomResourceDefinition => &custom_resource_definition::DefinitionStrategy,
         Kind::MutatingWebhookConfiguration | Kind::ValidatingWebhookConfiguration => {
             &webhook_configuration::WebhookConfigurationStrategy
         }
         Kind::Service => &service::ServiceStrategy,
-        Kind::DaemonSet => &daemon_set::DaemonSetStrategy,
+        Kind::DaemonSet => &daemon_set::FACTS,
         Kind::Deployment => &deployment::DeploymentStrategy,
-        Kind::ReplicaSet => &replica_set::ReplicaSetStrategy,
+        Kind::ReplicaSet => &replica_set::FACTS,
         Kind::StatefulSet => &stateful_set::StatefulSetStrategy,
-        Kind::ControllerRevision => &controller_revision::ControllerRevisionStrategy,
-        Kind::ReplicationController => &replication_controller::ReplicationControllerStrategy,
+        Kind::ControllerRevision => &controller_revision::FACTS,
+        Kind::ReplicationController => &replication_controller::FACTS,
         Kind::HorizontalPodAutoscaler => &horizontal_pod_autoscaler::HorizontalPodAutoscalerStrategy,
         Kind::CronJob => &cron_job::CronJobStrategy,
         Kind::Job => &job::JobStrategy,
-        Kind::PodTemplate => &pod_template::PodTemplateStrategy,
-        Kind::ComponentStatus => &component_status::ComponentStatusStrategy,
-        Kind::Endpoints => &endpoints::EndpointsStrategy,
-        Kind::EndpointSlice => &endpoint_slice::EndpointSliceStrategy,
-        Kind::Ingress => &ingress::IngressStrategy,
-        Kind::IngressClass => &ingress_class::IngressClassStrategy,
-        Kind::IPAddress => &ip_address::IpAddressStrategy,
-        Kind::NetworkPolicy => &network_policy::NetworkPolicyStrategy,
-        Kind::ServiceCIDR => &service_cidr::ServiceCidrStrategy,
-        Kind::LimitRange => &limit_range::LimitRangeStrategy,
+        Kind::PodTemplate => &pod_template::FACTS,
+        Kind::ComponentStatus => &component_status::FACTS,
+        Kind::Endpoints => &endpoints::FACTS,
+        Kind::EndpointSlice => &endpoint_slice::FACTS,
+        Kind::Ingress => &ingress::FACTS,
+        Kind::IngressClass => &ingress_class::FACTS,
+        Kind::IPAddress => &ip_address::FACTS,
+        Kind::NetworkPolicy => &network_policy::FACTS,
+        Kind::ServiceCIDR => &service_cidr::FACTS,
+        Kind::LimitRange => &limit_range::FACTS,
         Kind::ResourceQuota => &resource_quota::ResourceQuotaStrategy,
         Kind::PersistentVolume => &storage::persistent_volume::VolumeStrategy,
         Kind::CSIDriver => &storage::csi_driver::CsiDriverStrategy,
@@ -132,11 +136,11 @@ fn strategy_of(kind: Kind) -> &'static dyn AnyStrategy {
         Kind::CSIStorageCapacity => &storage::csi_storage_capacity::CsiStorageCapacityStrategy,
         Kind::StorageClass => &storage::storage_class::StorageClassStrategy,
         Kind::VolumeAttachment => &storage::volume_attachment::VolumeAttachmentStrategy,
-        Kind::RuntimeClass => &runtime_class::RuntimeClassStrategy,
-        Kind::APIService => &api_service::ApiServiceStrategy,
+        Kind::RuntimeClass => &runtime_class::FACTS,
+        Kind::APIService => &api_service::FACTS,
         Kind::CertificateSigningRequest => &certificate_signing_request::CertificateRequestStrategy,
-        Kind::FlowSchema => &flow_schema::FlowSchemaStrategy,
-        Kind::PriorityLevelConfiguration => &priority_level_configuration::PriorityLevelConfigurationStrategy,
+        Kind::FlowSchema => &flow_schema::FACTS,
+        Kind::PriorityLevelConfiguration => &priority_level_configuration::FACTS,
         Kind::ValidatingAdmissionPolicy | Kind::ValidatingAdmissionPolicyBinding => {
             &validating_admission_policy::ValidatingAdmissionPolicyStrategy
         }

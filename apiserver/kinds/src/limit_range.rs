@@ -1,10 +1,5 @@
 //! The strategy of LimitRanges.
 
-use crate::{KindFacts, ObjectDraft, strategy::Strategy};
+use crate::KindFacts;
 
-pub struct LimitRangeStrategy;
-
-impl Strategy for LimitRangeStrategy {
-    type Resource = ObjectDraft;
-    const FACTS: KindFacts = KindFacts { is_created_by_update: true, ..KindFacts::DEFAULT };
-}
+pub const FACTS: KindFacts = KindFacts { is_created_by_update: true, ..KindFacts::DEFAULT };

@@ -1,9 +1,7 @@
 //! The strategy of namespaces.
 
-use minipod_kube_schema::{
-    RuleError,
-    namespace::{CONTENTS, enforce_finalizers, is_dormant},
-};
+use minipod_api_types::dormant::{NAMESPACE_CONTENTS, enforce_finalizers, has_dormant_finalizers};
+use minipod_kube_schema::RuleError;
 use minipod_proto::{Resource, defaults, names, problem::Problem, v1::Namespace};
 
 use crate::{
@@ -32,8 +30,8 @@ impl Strategy for NamespaceStrategy {
         // The defaults could not know a generated name.
         defaults::label_namespace(namespace);
         let finalizers = &mut namespace.spec.get_or_insert_default().finalizers;
-        if !finalizers.iter().any(|name| name == CONTENTS) {
-            finalizers.push(CONTENTS.to_owned());
+        if !finalizers.iter().any(|name| name == NAMESPACE_CONTENTS) {
+            finalizers.push(NAMESPACE_CONTENTS.to_owned());
         }
         enforce_finalizers(namespace);
     }
@@ -42,7 +40,7 @@ impl Strategy for NamespaceStrategy {
         new.status.clone_from(&old.status);
         // The spec has only the finalizers, which the subresource `finalize` changes. Dormant ones may be dropped by
         // the write that would give them their effect.
-        if !is_dormant(&old.clone().into()) {
+        if !has_dormant_finalizers(old) {
             new.spec.clone_from(&old.spec);
         }
         if context.client.is_some() {

@@ -1,10 +1,5 @@
 //! The strategy of NetworkPolicies.
 
-use crate::{Generation, KindFacts, ObjectDraft, strategy::Strategy};
+use crate::{Generation, KindFacts};
 
-pub struct NetworkPolicyStrategy;
-
-impl Strategy for NetworkPolicyStrategy {
-    type Resource = ObjectDraft;
-    const FACTS: KindFacts = KindFacts { generation: Generation::CountsSpec, ..KindFacts::DEFAULT };
-}
+pub const FACTS: KindFacts = KindFacts { generation: Generation::CountsSpec, ..KindFacts::DEFAULT };

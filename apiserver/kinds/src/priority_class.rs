@@ -5,8 +5,8 @@ use minipod_proto::{Resource, problem::Problem, v1::PriorityClass};
 
 use crate::{Generation, KindFacts, strategy::Strategy};
 
-/// The only classes whose names may begin with `system-`.
-const SYSTEM_CLASSES: [(&str, i32); 2] =
+/// Kubernetes' priority classes and their values. No other name may begin with `system-`.
+pub const BUILT_IN_CLASSES: [(&str, i32); 2] =
     [("system-cluster-critical", 2_000_000_000), ("system-node-critical", 2_000_001_000)];
 
 pub struct PriorityClassStrategy;
@@ -16,7 +16,7 @@ impl Strategy for PriorityClassStrategy {
     const FACTS: KindFacts = KindFacts { generation: Generation::CountsSpec, ..KindFacts::DEFAULT };
 
     fn validate(&self, old: Option<&PriorityClass>, new: &PriorityClass) -> Vec<Problem> {
-        let is_built_in = SYSTEM_CLASSES.contains(&(new.name(), new.value)) && !new.global_default;
+        let is_built_in = BUILT_IN_CLASSES.contains(&(new.name(), new.value)) && !new.global_default;
         if old.is_some() || is_built_in || !new.name().starts_with("system-") {
             return Vec::new();
         }
@@ -26,11 +26,11 @@ impl Strategy for PriorityClassStrategy {
 
     /// An object that needs no cleanup is removed without [`Strategy::prepare_delete`].
     fn needs_cleanup(&self, class: &PriorityClass) -> bool {
-        SYSTEM_CLASSES.contains(&(class.name(), class.value))
+        BUILT_IN_CLASSES.contains(&(class.name(), class.value))
     }
 
     fn prepare_delete(&self, class: &mut PriorityClass) -> Result<(), RuleError> {
-        if SYSTEM_CLASSES.contains(&(class.name(), class.value)) {
+        if BUILT_IN_CLASSES.contains(&(class.name(), class.value)) {
             let name = class.name();
             return Err(RuleError::Forbidden(format!("{name} is a system priority class and cannot be deleted")));
         }

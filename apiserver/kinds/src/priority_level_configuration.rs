@@ -1,11 +1,6 @@
 //! The strategy of PriorityLevelConfigurations.
 
-use crate::{Generation, KindFacts, ObjectDraft, strategy::Strategy};
+use crate::{Generation, KindFacts};
 
-pub struct PriorityLevelConfigurationStrategy;
-
-impl Strategy for PriorityLevelConfigurationStrategy {
-    type Resource = ObjectDraft;
-    const FACTS: KindFacts =
-        KindFacts { generation: Generation::CountsSpec, status_metadata: &[], ..KindFacts::DEFAULT };
-}
+pub const FACTS: KindFacts =
+    KindFacts { generation: Generation::CountsSpec, status_metadata: &[], ..KindFacts::DEFAULT };

@@ -1,11 +1,6 @@
 //! The strategy of ReplicaSets.
 
-use crate::{Generation, KindFacts, ObjectDraft, strategy::Strategy};
+use crate::{Generation, KindFacts};
 
-pub struct ReplicaSetStrategy;
-
-impl Strategy for ReplicaSetStrategy {
-    type Resource = ObjectDraft;
-    const FACTS: KindFacts =
-        KindFacts { generation: Generation::CountsSpec, immutable: &["spec.selector"], ..KindFacts::DEFAULT };
-}
+pub const FACTS: KindFacts =
+    KindFacts { generation: Generation::CountsSpec, immutable: &["spec.selector"], ..KindFacts::DEFAULT };

@@ -1,11 +1,6 @@
 //! The strategy of ReplicationControllers.
 
-use crate::{Generation, KindFacts, ObjectDraft, strategy::Strategy};
+use crate::{Generation, KindFacts};
 
-pub struct ReplicationControllerStrategy;
-
-impl Strategy for ReplicationControllerStrategy {
-    type Resource = ObjectDraft;
-    const FACTS: KindFacts =
-        KindFacts { generation: Generation::CountsSpec, orphans_by_default: true, ..KindFacts::DEFAULT };
-}
+pub const FACTS: KindFacts =
+    KindFacts { generation: Generation::CountsSpec, orphans_by_default: true, ..KindFacts::DEFAULT };

@@ -3,7 +3,7 @@
 //! An earlier release stored some of them without effect. The write of a client gives them their effect. The write of a
 //! controller does not, because nobody has looked at the object then.
 
-use minipod_kube_schema::quota;
+use minipod_api_types::{ResourceQuota, dormant};
 
 use crate::{KindFacts, ObjectDraft, WriteContext, strategy::Strategy};
 
@@ -25,7 +25,6 @@ impl Strategy for ResourceQuotaStrategy {
 }
 
 fn enforce(new: &mut ObjectDraft) {
-    if let Some(document) = new.with_text_mut().as_document_mut() {
-        quota::enforce(document);
-    }
+    let marks = dormant::quota_marks(&new.typed::<ResourceQuota>().spec);
+    new.meta_mut().annotations.extend(marks);
 }

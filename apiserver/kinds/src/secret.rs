@@ -1,6 +1,6 @@
 //! The strategy of Secrets. The write of a client gives a [`dormant`] one its effect.
 
-use minipod_kube_schema::dormant;
+use minipod_api_types::dormant;
 use minipod_proto::{Resource, v1::Secret};
 
 use crate::{WriteContext, strategy::Strategy};

@@ -1,11 +1,6 @@
 //! The strategy of ServiceAccounts.
 
-use crate::{KindFacts, ObjectDraft, Subresource, strategy::Strategy};
+use crate::{KindFacts, Subresource};
 
-pub struct ServiceAccountStrategy;
-
-impl Strategy for ServiceAccountStrategy {
-    type Resource = ObjectDraft;
-    const FACTS: KindFacts =
-        KindFacts { subresources: &[Subresource::Action("token")], is_shown_when_gone: true, ..KindFacts::DEFAULT };
-}
+pub const FACTS: KindFacts =
+    KindFacts { subresources: &[Subresource::Action("token")], is_shown_when_gone: true, ..KindFacts::DEFAULT };

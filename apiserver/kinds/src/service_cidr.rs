@@ -1,10 +1,5 @@
 //! The strategy of ServiceCIDRs.
 
-use crate::{KindFacts, ObjectDraft, strategy::Strategy};
+use crate::KindFacts;
 
-pub struct ServiceCidrStrategy;
-
-impl Strategy for ServiceCidrStrategy {
-    type Resource = ObjectDraft;
-    const FACTS: KindFacts = KindFacts { status_metadata: &[], ..KindFacts::DEFAULT };
-}
+pub const FACTS: KindFacts = KindFacts { status_metadata: &[], ..KindFacts::DEFAULT };

@@ -43,9 +43,9 @@ impl Strategy for StatefulSetStrategy {
     }
 
     fn prepare_create(&self, new: &mut ObjectDraft, context: &WriteContext) {
-        let mut marked = new.to_object();
-        claim_class::mark_set(None, &mut marked);
-        new.meta_mut().clone_from(marked.meta());
+        let mut marked = new.meta().clone();
+        claim_class::mark_new_set(&mut marked, new.content());
+        *new.meta_mut() = marked;
         sleep::enforce(new, context);
     }
 

@@ -8,8 +8,7 @@ use minipod_kube_schema::{RuleError, rules::at};
 use minipod_proto::{
     problem::Problem,
     v1::{
-        Event, Namespace, Node, Object, PersistentVolumeClaim, Pod, PodDisruptionBudget, PriorityClass, Secret, Time,
-        object,
+        Namespace, Node, Object, PersistentVolumeClaim, Pod, PodDisruptionBudget, PriorityClass, Secret, Time, object,
     },
 };
 use serde_json::Value as Json;
@@ -47,6 +46,11 @@ pub trait Strategy: Sync {
     type Resource: ObjectVariant;
     /// The plain facts of the kind.
     const FACTS: KindFacts = KindFacts::DEFAULT;
+
+    /// [`Strategy::FACTS`], for the table of all strategies.
+    fn facts(&self) -> &KindFacts {
+        &Self::FACTS
+    }
 
     /// Sets the defaults that the schema lacks.
     fn set_defaults(&self, _new: &mut Self::Resource, _context: &WriteContext) {}
@@ -89,11 +93,13 @@ pub trait Strategy: Sync {
     }
 }
 
-/// The strategy of the kinds that need no rules of their own.
-pub struct SharedRulesOnly;
-
-impl Strategy for SharedRulesOnly {
+/// The strategy of a kind that has no code of its own.
+impl Strategy for KindFacts {
     type Resource = ObjectDraft;
+
+    fn facts(&self) -> &KindFacts {
+        self
+    }
 }
 
 /// The type in which a strategy sees its objects: a message of core.proto, or [`ObjectDraft`] for a document.
@@ -140,11 +146,11 @@ macro_rules! object_variants {
     )*};
 }
 
-object_variants! { Event, Namespace, Node, PersistentVolumeClaim, Pod, PodDisruptionBudget, PriorityClass, Secret }
+object_variants! { Namespace, Node, PersistentVolumeClaim, Pod, PodDisruptionBudget, PriorityClass, Secret }
 
-/// A [`Strategy`] that takes a [`ObjectDraft`] of any kind, so that one table can hold the strategies of all kinds.
+/// A [`Strategy`] that takes an [`ObjectDraft`] of any kind, so that one table can hold the strategies of all kinds.
 pub trait AnyStrategy: Sync {
-    fn facts(&self) -> &'static KindFacts;
+    fn facts(&self) -> &KindFacts;
     fn set_defaults(&self, new: &mut ObjectDraft, context: &WriteContext);
     fn prepare_create(&self, new: &mut ObjectDraft, context: &WriteContext);
     fn prepare_update(&self, old: &ObjectDraft, new: &mut ObjectDraft, context: &WriteContext);
@@ -156,8 +162,8 @@ pub trait AnyStrategy: Sync {
 }
 
 impl<S: Strategy> AnyStrategy for S {
-    fn facts(&self) -> &'static KindFacts {
-        &S::FACTS
+    fn facts(&self) -> &KindFacts {
+        Strategy::facts(self)
     }
 
     fn set_defaults(&self, new: &mut ObjectDraft, context: &WriteContext) {

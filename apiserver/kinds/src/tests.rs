@@ -1,5 +1,5 @@
+use minipod_api_types::dormant::{self, Dormancy};
 use minipod_identity::User;
-use minipod_kube_schema::{admission_policy, namespace};
 use minipod_proto::{manifest, v1::Document};
 
 use super::{
@@ -51,7 +51,7 @@ fn invalid_content_is_a_problem() {
 
 #[test]
 fn only_a_client_gives_a_dormant_object_its_effect() {
-    let is_dormant = |it: &Object| it.as_document().map_or(namespace::is_dormant(it), admission_policy::is_dormant);
+    let is_dormant = |object: &Object| Dormancy::of(object).is_some();
     for stored in [
         object(Kind::ValidatingAdmissionPolicyBinding, "spec: {policyName: a, validationActions: [Deny]}"),
         object(Kind::Namespace, "spec: {finalizers: [example.com/a]}"),
@@ -68,7 +68,7 @@ fn an_update_removes_only_dormant_finalizers_of_a_namespace() {
     let enforced = updated(&dormant, dormant.clone(), Some(&client)).expect("valid");
     for (stored, waits) in [(dormant, false), (enforced, true)] {
         let new = updated(&stored, object(Kind::Namespace, ""), Some(&client)).expect("valid");
-        assert_eq!(namespace::waits_for_finalizers(&new), waits);
+        assert_eq!(dormant::waits_for_finalizers(&new), waits);
     }
 }
 
@@ -119,7 +119,7 @@ fn ignored_traffic_is_checked_and_takes_effect_with_a_write_of_a_client() {
 
 #[test]
 fn the_annotations_for_sleep_are_checked_and_take_effect_with_a_write_of_a_client() {
-    use minipod_kube_schema::dormant::is_enforced;
+    use minipod_api_types::dormant::is_enforced;
     use minipod_proto::sleep::AFTER;
 
     for kind in [Kind::Deployment, Kind::StatefulSet] {

@@ -187,6 +187,17 @@ impl ApiError {
     }
 }
 
+/// The result of a write that has nothing to do if its object is gone.
+///
+/// # Errors
+/// All errors of the write but [`ApiError::NotFound`].
+pub fn unless_gone<T>(written: Result<T, ApiError>) -> Result<(), ApiError> {
+    match written {
+        Ok(_) | Err(ApiError::NotFound { .. }) => Ok(()),
+        Err(error) => Err(error),
+    }
+}
+
 impl From<RuleError> for ApiError {
     fn from(error: RuleError) -> ApiError {
         match error {

@@ -37,7 +37,8 @@ pub enum Parsed<'a> {
     NodeIdentity(&'a str),
     /// A range of pod addresses; its number.
     PodCidr(&'a str),
-    /// The list of the rules between pods, such as anti-affinity, see `minipod_apiserver_cache::rules::registered_rules`.
+    /// The list of the rules between pods, such as anti-affinity, see
+    /// `minipod_apiserver_cache::rules::registered_rules`.
     RegisteredRules,
     /// A conflict key; its number. Two bindings that could break a rule together use the same conflict key, so that one
     /// of their transactions fails.
@@ -221,19 +222,11 @@ pub fn kind(name: &str) -> Result<Kind, ApiError> {
 /// When a name is missing, superfluous or invalid.
 pub fn object_key(kind: Kind, namespace: &str, name: &str) -> Result<String, ApiError> {
     check_object_name(kind, name)?;
-    match (kind.namespaced(), namespace) {
-        (true, "") => {
-            Err(ApiError::Invalid(format!("namespace: empty, but a {kind} lives in one, such as \"default\"")))
-        }
-        (true, _) => {
-            check_namespace(namespace)?;
-            Ok(format!("{namespace}/{name}"))
-        }
-        (false, "") => Ok(name.to_owned()),
-        (false, _) => {
-            Err(ApiError::Invalid(format!("namespace: {namespace:?}, but a {kind} lives in none; leave it empty")))
-        }
+    if kind.namespaced() && namespace.is_empty() {
+        return Err(ApiError::Invalid(format!("namespace: empty, but a {kind} lives in one, such as \"default\"")));
     }
+    check_range(kind, namespace)?;
+    Ok(if namespace.is_empty() { name.to_owned() } else { format!("{namespace}/{name}") })
 }
 
 /// As [`object_key`], for a custom resource. `collection` is `GROUP/PLURAL/`. `namespace` is empty for a cluster-scoped
@@ -274,10 +267,6 @@ pub fn check_range(kind: Kind, namespace: &str) -> Result<(), ApiError> {
     if !kind.namespaced() {
         return Err(ApiError::Invalid(format!("namespace: {namespace:?}, but a {kind} lives in none; leave it empty")));
     }
-    check_namespace(namespace)
-}
-
-fn check_namespace(namespace: &str) -> Result<(), ApiError> {
     check_name("namespace", namespace)?;
     if namespace.len() > LABEL_LIMIT || namespace.contains('.') {
         return Err(ApiError::Invalid(format!(

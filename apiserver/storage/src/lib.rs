@@ -99,21 +99,18 @@ impl Storage {
     /// # Errors
     /// When an address is invalid.
     pub fn connect(addresses: &[String], access: &EtcdAccess, max_ops: usize) -> Result<Storage, StoreError> {
-        let endpoints = Endpoints::connect(addresses, access)?;
-        Ok(Storage {
-            endpoints,
-            own: None,
-            max_ops: max_ops.max(2),
-            cluster: Arc::default(),
-            keys: SharedKeyring::default(),
-        })
+        Ok(Storage::at(Endpoints::connect(addresses, access)?, max_ops))
     }
 
     /// Uses clients that exist already, for a store that is not reached over TCP: `client` reads and writes, and
     /// `follower` watches. `follower` needs the options of [`following`].
     pub fn from_clients(client: &Client, follower: &Client, max_ops: usize) -> Storage {
+        Storage::at(Endpoints::of(client, follower), max_ops)
+    }
+
+    fn at(endpoints: Endpoints, max_ops: usize) -> Storage {
         Storage {
-            endpoints: Endpoints::of(client, follower),
+            endpoints,
             own: None,
             max_ops: max_ops.max(2),
             cluster: Arc::default(),

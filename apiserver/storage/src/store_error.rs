@@ -144,8 +144,7 @@ pub(super) fn write_error(operation: &'static str, error: &etcd_client::Error) -
 /// capable".
 fn never_sent(error: &etcd_client::Error) -> bool {
     let etcd_client::Error::GRpcStatus(status) = error else { return false };
-    let causes = std::iter::successors(status.source(), |cause: &&(dyn Error + 'static)| Error::source(*cause));
-    let mut causes = causes;
+    let mut causes = std::iter::successors(status.source(), |cause: &&(dyn Error + 'static)| Error::source(*cause));
     causes.any(|cause| cause.is::<ConnectError>()) || status.message().contains("not capable")
 }
 

@@ -4,7 +4,7 @@ use minipod_client::DeleteOptions;
 use minipod_proto::{Kind, v1::Document};
 use serde_json::{Value as Json, json};
 
-use super::{kubernetes::User, object, policies::expect, refused};
+use super::{kubernetes::User, object, policies::expect, refused, webhooks::Reviews, yaml};
 use crate::identity::Secure;
 
 const PODS: &str = "/api/v1/namespaces/default/pods";
@@ -101,23 +101,76 @@ async fn parses_of(admin: &User<'_>, request: &str, body: &Json, code: u16) -> u
     least
 }
 
+/// The parses of the dry runs of a creation and of a patch, for objects of four kinds that get the given name.
+async fn parses_by_kind(secure: &Secure, admin: &User<'_>, name: &str) -> Vec<(&'static str, u64, u64)> {
+    let cases = [
+        (
+            "Deployment",
+            "/apis/apps/v1/namespaces/default/deployments",
+            "{selector: {matchLabels: {a: b}}, template: {metadata: {labels: {a: b}}, \
+             spec: {containers: [{name: a, image: a}]}}}",
+            json!({"replicas": 2}),
+        ),
+        (
+            "Service",
+            "/api/v1/namespaces/default/services",
+            "{type: NodePort, ports: [{name: a, port: 80}, {name: b, port: 81}]}",
+            json!({"selector": {"a": "b"}}),
+        ),
+        (
+            "Ingress",
+            "/apis/networking.k8s.io/v1/namespaces/default/ingresses",
+            "{ingressClassName: other, defaultBackend: {service: {name: a, port: {number: 80}}}}",
+            json!({"defaultBackend": {"service": {"name": "b"}}}),
+        ),
+        (
+            "PersistentVolume",
+            "/api/v1/persistentvolumes",
+            "{capacity: {storage: 1Gi}, accessModes: [ReadWriteOnce], nfs: {server: nfs.example.com, path: /a}}",
+            json!({"capacity": {"storage": "2Gi"}}),
+        ),
+    ];
+    let mut counts = Vec::new();
+    for (kind, path, spec, change) in cases {
+        let new = object(kind, &format!("name: {name}"), &format!("spec: {spec}"));
+        let creation = parses_of(admin, &format!("POST {path}?dryRun=All"), &new.to_json(), 201).await;
+        secure.add(new).await;
+        let patch = parses_of(admin, &format!("PATCH {path}/{name}?dryRun=All"), &json!({"spec": change}), 200).await;
+        counts.push((kind, creation, patch));
+    }
+    counts
+}
+
 #[tokio::test]
 async fn the_steps_of_a_write_share_one_parse() {
-    const DEPLOYMENTS: &str = "/apis/apps/v1/namespaces/default/deployments";
     let secure = Secure::with_config(|config| config.has_controllers = false).await;
     let admin = User::with_role(&secure, "cluster-admin", "").await;
-    let template = "{metadata: {labels: {a: b}}, spec: {containers: [{name: a, image: a}]}}";
-    let deployment = object(
-        "Deployment",
-        "name: a",
-        &format!("spec: {{selector: {{matchLabels: {{a: b}}}}, template: {template}}}"),
-    );
-    let creation = parses_of(&admin, &format!("POST {DEPLOYMENTS}?dryRun=All"), &deployment.to_json(), 201).await;
-    assert_eq!(creation, 2, "want one parse for the steps, and one for the answer");
-    secure.add(deployment).await;
-    let replicas = json!({"spec": {"replicas": 2}});
-    let patch = parses_of(&admin, &format!("PATCH {DEPLOYMENTS}/a?dryRun=All"), &replicas, 200).await;
-    assert_eq!(patch, 4, "want one parse more for the base of the patch, and one for the steps' stored object");
+    // A creation has one parse for the steps, and one for the answer. A patch has one more for its base, and one for
+    // the steps' stored object.
+    let plain = [("Deployment", 2, 4), ("Service", 2, 4), ("Ingress", 2, 4), ("PersistentVolume", 2, 4)];
+    assert_eq!(parses_by_kind(&secure, &admin, "a").await, plain);
+
+    let reviews = Reviews::default();
+    reviews.add_webhook(&secure, "a", ["*", "*", "*"], None).await;
+    let rules = "[{operations: [CREATE, UPDATE], apiGroups: ['*'], apiVersions: [v1], \
+        resources: [deployments, services, ingresses, persistentvolumes]}]";
+    let check = "has(object.spec) && (oldObject == null || has(oldObject.spec))";
+    let policy =
+        format!("spec: {{matchConstraints: {{resourceRules: {rules}}}, validations: [{{expression: '{check}'}}]}}");
+    secure.add(object("ValidatingAdmissionPolicy", "name: a", &policy)).await;
+    let binding = "spec: {policyName: a, validationActions: [Deny]}";
+    secure.add(object("ValidatingAdmissionPolicyBinding", "name: a", binding)).await;
+    reviews.take();
+    assert_eq!(parses_by_kind(&secure, &admin, "b").await, plain, "want no parse for a policy or a webhook");
+    assert!(reviews.take().iter().any(|review| review["kind"]["kind"] == "PersistentVolume"));
+
+    let hard = "{services.nodeports: '9', count/deployments.apps: '9', count/ingresses.networking.k8s.io: '9'}";
+    let mut quota = secure.add(object("ResourceQuota", "name: a", &format!("spec: {{hard: {hard}}}"))).await.to_json();
+    let used = hard.replace('9', "0");
+    quota["status"] = yaml(&format!("{{hard: {hard}, used: {used}}}"));
+    expect(&admin, "PUT /api/v1/namespaces/default/resourcequotas/a/status".to_owned(), quota, 200).await;
+    let charged = [("Deployment", 3, 5), ("Service", 3, 5), ("Ingress", 3, 5), ("PersistentVolume", 2, 4)];
+    assert_eq!(parses_by_kind(&secure, &admin, "c").await, charged, "want one parse more, of the quota itself");
 }
 
 #[tokio::test]

@@ -1,7 +1,8 @@
 //! Queues Event objects, which tell users what happened to a pod or a node.
 //!
-//! Events may get lost. They wait in a bounded queue for one task (`minipod_apiserver::tasks::events`), which writes them at a
-//! limited rate. Events beyond that are counted and dropped. So events never slow down a binding or a status report.
+//! Events may get lost. They wait in a bounded queue for one task (`minipod_apiserver::tasks::events`), which writes
+//! them at a limited rate. Events beyond that are counted and dropped. So events never slow down a binding or a status
+//! report.
 
 use std::sync::Arc;
 
@@ -112,7 +113,7 @@ impl Recorder {
     pub fn of_object(&self, object: &Object, what: (&str, &str, String)) {
         let Some(kind) = object.kind_of() else { return };
         let custom = object.as_document().filter(|_| kind == Kind::Custom);
-        let custom_type = custom.map(|it| (it.api_version.clone(), it.kind.clone()));
+        let custom_type = custom.map(|document| (document.api_version.clone(), document.kind.clone()));
         self.record(PendingEvent { custom_type, ..PendingEvent::of_controlled(kind, object.meta(), what) });
     }
 

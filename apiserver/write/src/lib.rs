@@ -6,15 +6,13 @@
 //! | [`chain`] | leads every write through the same steps |
 //! | [`admission`] | the built-in steps that look at other objects, such as quotas |
 //! | [`registry`] | stores an object if it has not changed meanwhile |
-//! | [`binding`] | gives pods their nodes, in one transaction with the nodes' ledgers |
-//! | [`extensions`] | custom kinds, APIServices, webhooks and admission policies |
+//! | [`extensions`] | custom kinds, webhooks and admission policies |
 //! | [`pod_security`] | the rules of the Pod Security Standards |
 //! | [`settings`] | the settings of the whole cluster |
 //! | [`events`] | queues the events that the server records |
 #![forbid(unsafe_code)]
 
 mod admission;
-pub mod binding;
 pub mod chain;
 pub mod events;
 pub mod extensions;
@@ -24,10 +22,5 @@ pub mod request;
 pub mod resource;
 pub mod settings;
 
-pub use admission::{
-    ingress_class::built_in_ingress_class, priority::BUILT_IN_CLASSES, service_links::mark_old_namespaces,
-};
-#[cfg(test)]
-#[path = "../../tests/support/test_rng.rs"]
-#[allow(dead_code, reason = "other tests share the file, and use more of it")]
-mod test_rng;
+pub use admission::{ingress_class::built_in_ingress_class, service_links::mark_old_namespaces};
+pub use minipod_apiserver_kinds::BUILT_IN_CLASSES;

@@ -7,12 +7,12 @@ use minipod_kube_schema::{Message, Trail, check};
 use minipod_proto::{
     Kind, autoscaler_v1,
     manifest::{self, Problem, Problems},
-    v1::Object,
+    v1::{Object, ObjectMeta},
 };
 use serde_json::Value as Json;
 
 /// The group and version of the newer resource for Events.
-pub const EVENTS_V1: &str = "events.k8s.io/v1";
+const EVENTS_V1: &str = "events.k8s.io/v1";
 /// The fields that have two names, as (name in `events.k8s.io`, name in the core group).
 const EVENT_FIELDS: [(&str, &str); 7] = [
     ("regarding", "involvedObject"),
@@ -45,7 +45,7 @@ impl From<Kind> for ApiResource {
 
 impl ApiResource {
     /// The versions of built-in kinds that are served but not stored.
-    pub const CONVERTED: [ApiResource; 2] = [ApiResource::EventsV1, ApiResource::AutoscalerV1];
+    pub const CONVERTED: &[ApiResource] = &[ApiResource::EventsV1, ApiResource::AutoscalerV1];
 
     /// The kind under which the objects are stored.
     pub fn kind(&self) -> Kind {
@@ -122,7 +122,11 @@ impl ApiResource {
 
     /// The JSON of an object, without `managedFields`.
     pub fn encode(&self, object: &Object) -> Json {
-        let mut json = object.to_json();
+        self.encode_json(object.to_json())
+    }
+
+    /// As [`ApiResource::encode`], for the JSON form of the stored object.
+    pub(crate) fn encode_json(&self, mut json: Json) -> Json {
         match self {
             ApiResource::EventsV1 => rename_fields(&mut json, EVENT_FIELDS.map(|(new, core)| (core, new))),
             ApiResource::AutoscalerV1 => autoscaler_v1::from_v2(&mut json),
@@ -135,11 +139,7 @@ impl ApiResource {
 
     /// The JSON of an object, with `managedFields`.
     pub fn encode_with_managed_fields(&self, object: &Object) -> Json {
-        let mut json = self.encode(object);
-        if let Ok(record) = serde_json::from_str(&object.meta().managed_fields_json) {
-            json["metadata"]["managedFields"] = record;
-        }
-        json
+        with_managed_fields(self.encode(object), object.meta())
     }
 
     /// Removes the fields that the schema lacks, and returns a problem for each.
@@ -178,6 +178,13 @@ impl ApiResource {
         }
         Ok(object)
     }
+}
+
+pub(crate) fn with_managed_fields(mut json: Json, meta: &ObjectMeta) -> Json {
+    if let Ok(record) = serde_json::from_str(&meta.managed_fields_json) {
+        json["metadata"]["managedFields"] = record;
+    }
+    json
 }
 
 fn rename_fields(json: &mut Json, names: [(&str, &str); 7]) {

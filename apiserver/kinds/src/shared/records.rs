@@ -3,7 +3,7 @@
 
 use std::collections::BTreeMap;
 
-use minipod_kube_schema::{dormant, service_traffic};
+use minipod_api_types::{dormant, service_traffic};
 use minipod_proto::{Kind, sleep_ignore, v1::ObjectMeta};
 
 use crate::{Subresource, WriteContext, facts_of};
@@ -15,8 +15,8 @@ const MARKS: [&str; 5] = [
     dormant::ENFORCED,
     service_traffic::TRAFFIC_MARK,
     sleep_ignore::ENFORCED,
-    "minipod.dev/enforced-scope",
-    "minipod.dev/counts-custom-resources",
+    dormant::QUOTA_SCOPE_MARK,
+    dormant::CUSTOM_COUNTS_MARK,
 ];
 
 /// Gives the object of a client the stored records. `stored` is empty for a new object. The records of claims,

@@ -1,6 +1,6 @@
 //! The rules for the annotations of all workloads that can sleep.
 
-use minipod_kube_schema::dormant;
+use minipod_api_types::dormant;
 use minipod_proto::{
     problem::{Problem, near},
     sleep::{AFTER, DEPTH, Settings, WAKE_TIMEOUT},

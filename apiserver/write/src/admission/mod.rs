@@ -2,6 +2,7 @@
 //! [`crate::chain`] has their order. The webhooks and policies of users are in [`crate::extensions`].
 
 pub mod addresses;
+pub mod escalation;
 pub mod exposure;
 pub mod helpers;
 pub mod ingress;

@@ -1,7 +1,7 @@
 //! Checks new and changed pods against the Pod Security Standard of their namespace. Also reports the pod templates
 //! of workloads, and validates the Pod Security labels of namespaces.
 
-use std::{collections::BTreeSet, sync::Arc};
+use std::collections::BTreeSet;
 
 use minipod_apiserver_cache::Filter;
 use minipod_apiserver_http::notes::{self, Violation};
@@ -41,14 +41,10 @@ pub async fn check_create(registry: &Registry, object: &ObjectDraft) -> Result<(
     }
     // A server that has just started must not judge by its own flags.
     registry.settings.known().await?;
-    let name = &object.meta().namespace;
-    let namespace = match registry.cache.get(Kind::Namespace, name) {
-        Some(known) => Some(known),
-        // Another API server may have created the namespace a moment ago.
-        None => registry.read(Kind::Namespace, name).await?.map(Arc::new),
-    };
     // A missing namespace is no error here, because the creation of the object will report it.
-    let Some(namespace) = namespace else { return Ok(()) };
+    let Some(namespace) = registry.cached_or_stored(Kind::Namespace, &object.meta().namespace).await? else {
+        return Ok(());
+    };
     if let Some(example) = &example {
         check_template(registry, &namespace.object, object, example, None)?;
     }
@@ -64,9 +60,8 @@ pub async fn check_create(registry: &Registry, object: &ObjectDraft) -> Result<(
 pub fn check_update(registry: &Registry, old: &ObjectDraft, new: &ObjectDraft) -> Result<(), ApiError> {
     if new.kind_of() == Some(Kind::Namespace) {
         let wrong = |object: &ObjectDraft| Policy::of(&object.meta().labels, default_level(registry)).1;
-        let known: Vec<String> = wrong(old).iter().map(ToString::to_string).collect();
-        let added: Vec<String> = wrong(new).iter().map(ToString::to_string).collect();
-        ApiError::unless_valid(added.into_iter().filter(|wrong| !known.contains(wrong)).collect::<Vec<_>>())?;
+        let known = wrong(old);
+        ApiError::unless_valid(wrong(new).into_iter().filter(|problem| !known.contains(problem)).collect())?;
         return check_existing_pods(registry, old, new);
     }
     if old.meta().generation != new.meta().generation
@@ -158,8 +153,7 @@ fn check_in(registry: &Registry, namespace: &Object, pod: &Pod, stored: &BTreeSe
 
 /// A pod as a workload would make it; `None` for other objects.
 fn template_of(object: &ObjectDraft) -> Option<Box<Pod>> {
-    // A Service has no template, and its content is text again after the choice of its addresses.
-    object.kind_of().filter(|kind| kind.is_in_all() && *kind != Kind::Service)?;
+    object.kind_of().filter(|kind| kind.is_in_all())?;
     let example = minipod_kube_schema::rules::example_pod(&object.content()["spec"])?;
     Pod::try_from(example).ok().map(Box::new)
 }

@@ -2,6 +2,7 @@
 
 use minipod_apiserver_cache::Cache;
 use minipod_apiserver_http::notes;
+use minipod_apiserver_kinds::BUILT_IN_CLASSES;
 use minipod_apiserver_storage::error::ApiError;
 use minipod_proto::{
     Kind, Resource as _,
@@ -9,10 +10,6 @@ use minipod_proto::{
 };
 
 use crate::registry::Registry;
-
-/// Kubernetes' priority classes and their values. They hold also while their objects are missing.
-pub const BUILT_IN_CLASSES: [(&str, i32); 2] =
-    [("system-cluster-critical", 2_000_000_000), ("system-node-critical", 2_000_001_000)];
 
 /// The `preemptionPolicy` of pods that end no others to get a node.
 const NEVER: &str = "Never";
@@ -47,24 +44,20 @@ fn resolve_from_cache(cache: &Cache, pod: &mut Pod) -> Result<(), ApiError> {
 /// A pod may always give up preemption. A pod that asks for it against its class is refused, unless it has a
 /// controller: a workload must be able to replace its pods, so these get the policy of the class.
 fn set_priority(spec: &mut PodSpec, classes: &[&PriorityClass], has_controller: bool) -> Result<(), ApiError> {
-    let name = |class: &PriorityClass| class.metadata.as_ref().map(|meta| meta.name.clone()).unwrap_or_default();
     let class = if spec.priority_class_name.is_empty() {
         classes.iter().filter(|class| class.global_default).min_by_key(|class| class.value)
     } else {
-        classes.iter().find(|class| name(class) == spec.priority_class_name)
+        classes.iter().find(|class| class.name() == spec.priority_class_name)
     };
     let (value, policy) = match class {
         Some(class) => (class.value, class.preemption_policy.as_str()),
         None if spec.priority_class_name.is_empty() => (0, ""),
         None => {
-            let built_in = BUILT_IN_CLASSES.iter().find(|(name, _)| *name == spec.priority_class_name);
-            let missing = || {
-                let given = &spec.priority_class_name;
-                ApiError::Forbidden(format!(
-                    "no PriorityClass with name {given} was found; check spec.priorityClassName"
-                ))
-            };
-            (built_in.ok_or_else(missing)?.1, "")
+            // These classes hold also while their objects are missing.
+            let given = &spec.priority_class_name;
+            let built_in = BUILT_IN_CLASSES.iter().find(|(name, _)| name == given);
+            let missing = || format!("no PriorityClass with name {given} was found; check spec.priorityClassName");
+            (built_in.ok_or_else(|| ApiError::Forbidden(missing()))?.1, "")
         }
     };
     if let Some(given) = spec.priority.filter(|given| *given != value) {
@@ -76,7 +69,7 @@ fn set_priority(spec: &mut PodSpec, classes: &[&PriorityClass], has_controller: 
         if policy == NEVER && spec.preemption_policy == "PreemptLowerPriority" {
             let why = format!(
                 "spec.preemptionPolicy: PreemptLowerPriority, but the priority class {} says {NEVER}",
-                name(class)
+                class.name()
             );
             if !has_controller {
                 return Err(ApiError::Forbidden(format!("{why}; leave it empty")));
@@ -84,7 +77,7 @@ fn set_priority(spec: &mut PodSpec, classes: &[&PriorityClass], has_controller: 
             notes::add(|notes| notes.warnings.push(format!("{why}; the pod gets {NEVER}")));
             spec.preemption_policy.clear();
         }
-        spec.priority_class_name = name(class);
+        spec.priority_class_name = class.name().to_owned();
     }
     spec.priority = Some(value);
     if spec.preemption_policy.is_empty() {

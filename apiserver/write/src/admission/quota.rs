@@ -1,8 +1,8 @@
-//! Charges writes to the ResourceQuotas of their namespace. The crate minipod-controllers has the rules.
+//! Charges writes to the ResourceQuotas of their namespace. The crate minipod-decisions has the rules.
 
-use minipod_api_types::{ClusterView, SharedObject};
+use minipod_api_types::{ClusterView, DecodedObject, SharedObject};
 use minipod_apiserver_cache::Cache;
-use minipod_apiserver_storage::error::ApiError;
+use minipod_apiserver_storage::error::{ApiError, unless_gone};
 use minipod_decisions::quota;
 use minipod_proto::{Kind, v1::Object};
 
@@ -25,13 +25,16 @@ pub fn quotas_for(cache: &Cache, kind: Kind, namespace: &str) -> Vec<SharedObjec
 pub async fn charge(
     registry: &Registry,
     quotas: Vec<SharedObject>,
-    counted: Option<&Object>,
-    new: &Object,
+    counted: Option<&DecodedObject>,
+    new: &DecodedObject,
     dry_run: bool,
 ) -> Result<(), ApiError> {
+    let charged_status =
+        |quota: &Object| quota::charge(quota, (counted, new), &*registry.cache).map_err(ApiError::Forbidden);
     let with_charge = |quota: &Object| {
-        let status = quota::charge(quota, (counted, new), &*registry.cache).map_err(ApiError::Forbidden)?;
-        let (Some(status), Some(quota)) = (status, quota.as_document()) else { return Ok(Verdict::Keep) };
+        let (Some(status), Some(quota)) = (charged_status(quota)?, quota.as_document()) else {
+            return Ok(Verdict::Keep);
+        };
         let mut quota = quota.clone();
         minipod_apiserver_kinds::set_status(&mut quota, status);
         Ok(Verdict::put(quota))
@@ -39,7 +42,7 @@ pub async fn charge(
     // All quotas are asked first, so that none is charged for an object that another one refuses.
     let mut affected_keys = Vec::new();
     for quota in quotas {
-        if let Verdict::Put(_) = with_charge(&quota)? {
+        if charged_status(&quota)?.is_some() {
             affected_keys.push(quota.key());
         }
     }
@@ -48,10 +51,7 @@ pub async fn charge(
     }
     for key in &affected_keys {
         let _one_at_a_time = registry.write_locks.lock(key).await;
-        match registry.modify_without_admission(Kind::ResourceQuota, key, with_charge).await {
-            Ok(_) | Err(ApiError::NotFound { .. }) => {}
-            Err(error) => return Err(error),
-        }
+        unless_gone(registry.modify_without_admission(Kind::ResourceQuota, key, with_charge).await)?;
     }
     Ok(())
 }

@@ -1,6 +1,6 @@
 //! Gives a new pod the overhead, the scheduling rules and the handler of its RuntimeClass.
 
-use std::{collections::BTreeMap, sync::Arc};
+use std::collections::BTreeMap;
 
 use minipod_api_types::RuntimeClass;
 use minipod_apiserver_storage::error::ApiError;
@@ -22,11 +22,7 @@ pub async fn resolve(registry: &Registry, spec: &mut PodSpec, is_from_client: bo
     if names::dns_subdomain(name).is_err() {
         return Ok(());
     }
-    let found = match registry.cache.get(Kind::RuntimeClass, name) {
-        // Another API server may have created the class a moment ago.
-        None => Box::pin(registry.read(Kind::RuntimeClass, name)).await?.map(Arc::new),
-        cached => cached,
-    };
+    let found = registry.cached_or_stored(Kind::RuntimeClass, name).await?;
     let Some((entry, class)) = found.as_ref().and_then(|entry| Some((entry, entry.object.decoded().parsed()?))) else {
         return Err(rejected(format!("RuntimeClass {name:?} not found; create it, or remove spec.runtimeClassName")));
     };

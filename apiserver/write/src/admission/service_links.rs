@@ -3,10 +3,12 @@
 //! Such a variable breaks a program that expects a number under that name. Earlier releases set none. So the namespaces
 //! that exist at the upgrade get an annotation which keeps the variables away.
 
-use std::sync::Arc;
-
 use futures_util::{StreamExt, TryStreamExt, stream};
-use minipod_apiserver_storage::{Guard, Write, error::ApiError, keys};
+use minipod_apiserver_storage::{
+    Guard, Write,
+    error::{ApiError, unless_gone},
+    keys,
+};
 use minipod_proto::{Kind, Resource as _, names, v1::Pod};
 
 use crate::registry::{Registry, Verdict};
@@ -26,10 +28,7 @@ pub async fn resolve(registry: &Registry, pod: &mut Pod) -> Result<(), ApiError>
         return Ok(());
     }
     mark_old_namespaces(registry).await?;
-    let namespace = match registry.cache.get(Kind::Namespace, pod.namespace()) {
-        None => Box::pin(registry.read(Kind::Namespace, pod.namespace())).await?.map(Arc::new),
-        cached => cached,
-    };
+    let namespace = registry.cached_or_stored(Kind::Namespace, pod.namespace()).await?;
     if namespace.is_some_and(|entry| entry.object.meta().annotations.get(ANNOTATION).is_none_or(|value| value != OFF)) {
         pod.spec_mut().additions.get_or_insert_default().service_links = true;
     }
@@ -73,8 +72,5 @@ async fn mark(registry: &Registry, name: String) -> Result<(), ApiError> {
         }
         Ok(Verdict::put(marked))
     });
-    match written.await {
-        Ok(_) | Err(ApiError::NotFound { .. }) => Ok(()),
-        Err(error) => Err(error),
-    }
+    unless_gone(written.await)
 }

@@ -12,7 +12,7 @@ use minipod_proto::{
 use super::{WriteChain, run_steps::Admission};
 use crate::{
     admission::helpers::name_sources,
-    registry::{ATTEMPTS, Stored},
+    registry::{ATTEMPTS, Stored, addresses::AddressChange},
     request::{Operation, Origin, WriteRequest},
 };
 
@@ -110,7 +110,7 @@ impl WriteChain {
                 if let Some(meta) = new.meta_mut() {
                     traceparent.clone_into(&mut meta.traceparent);
                 }
-                self.commit_new(kind, new, request.dry_run).await
+                self.commit_new(request, new, &admission.addresses).await
             };
             match committed.await {
                 Ok(Some(stored)) => return Ok(stored),
@@ -128,15 +128,23 @@ impl WriteChain {
     }
 
     /// Returns `None` if an address of a Service was taken meanwhile.
-    async fn commit_new(&self, kind: Kind, new: Object, dry_run: bool) -> Result<Option<Stored>, ApiError> {
-        let key = new.key();
+    async fn commit_new(
+        &self,
+        request: &WriteRequest<'_>,
+        new: Object,
+        addresses: &AddressChange,
+    ) -> Result<Option<Stored>, ApiError> {
+        let (kind, key, dry_run) = (request.resource.kind(), new.key(), request.dry_run);
         let stored = if new.as_pod().is_some_and(|pod| pod.node_name().is_some()) {
-            Box::pin(self.binder.insert(key, &new, dry_run)).await?
+            self.binder.create_on_node(key, &new, dry_run).await?
         } else if dry_run {
             self.registry.namespace_guard(kind, &key).await?;
             Stored::new(kind, key, &new, 0)?
         } else if kind == Kind::Service {
-            return Box::pin(self.registry.insert_service(key, &new)).await;
+            let Some(revision) = Box::pin(self.registry.write_service(None, &new, addresses)).await? else {
+                return Ok(None);
+            };
+            Stored::new(kind, key, &new, revision)?
         } else {
             let span = Span::child("commit", &new.meta().traceparent);
             self.registry.insert(kind, &key, new, None).await.inspect_err(|error| span.fail(error))?

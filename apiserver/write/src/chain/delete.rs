@@ -5,7 +5,7 @@ use std::{sync::Arc, time::Instant};
 use futures_util::future::BoxFuture;
 use minipod_apiserver_cache::entry::CachedObject;
 use minipod_apiserver_http::notes;
-use minipod_apiserver_kinds::Subresource;
+use minipod_apiserver_kinds::{ObjectDraft, Subresource};
 use minipod_apiserver_storage::{error::ApiError, keys};
 use minipod_decisions::users;
 use minipod_identity::User;
@@ -15,13 +15,11 @@ use minipod_proto::{
 };
 use serde_json::{Value as Json, json};
 
-use crate::registry::EVICTION_REASON;
-
 use super::{CONFLICT_TIMEOUT, WriteChain, conflict_timeout};
 use crate::{
     extensions::Payload,
     registry::{
-        check_preconditions,
+        EVICTION_REASON, check_preconditions,
         delete::{DeleteOptions, ORPHAN_GRACE},
     },
     request::{Operation, WriteRequest},
@@ -117,6 +115,7 @@ impl WriteChain {
             }
             let old = self.registry.get_by_key(request.resource.kind(), key).await?;
             check_preconditions(&old, &options.uid, &options.resource_version)?;
+            let old = ObjectDraft::from(old);
             self.run_steps_without_object(request, Payload::Deletion { old: &old, options }).await?;
             Ok(Some(old.meta().resource_version.clone()))
         })
@@ -156,12 +155,8 @@ impl WriteChain {
         let request = request.with_subresource(Subresource::Action("eviction")).with_dry_run(eviction.dry_run);
         let key = keys::object_key(Kind::Pod, &eviction.namespace, &eviction.pod)?;
         let metadata = json!({"namespace": eviction.namespace, "name": eviction.pod});
-        self.admit_action(
-            &request,
-            &key,
-            &json!({"apiVersion": "policy/v1", "kind": "Eviction", "metadata": metadata}),
-        )
-        .await?;
+        let body = json!({"apiVersion": "policy/v1", "kind": "Eviction", "metadata": metadata});
+        self.admit_action(&request, &key, &body).await?;
         self.registry.evict(eviction, why).await
     }
 
@@ -180,7 +175,7 @@ impl WriteChain {
                 return Ok(());
             }
             let target = self.registry.get_by_key(request.resource.kind(), key).await?;
-            self.run_steps_without_object(request, Payload::Action { target: &target, body }).await
+            self.run_steps_without_object(request, Payload::Action { target: &target.into(), body }).await
         })
     }
 }

@@ -5,7 +5,7 @@
 
 use futures_util::future::BoxFuture;
 use minipod_apiserver_kinds::pod::as_new;
-use minipod_apiserver_storage::error::ApiError;
+use minipod_apiserver_storage::error::{ApiError, unless_gone};
 use minipod_decisions::{
     ObjectRef,
     sidecar::{
@@ -79,10 +79,7 @@ impl WriteChain {
                 let decide = |stored: &Object| Ok(changed(stored)?.map_or(Verdict::Keep, Verdict::put));
                 registry.modify_without_admission(Kind::Pod, &target.key, decide).await.map(drop)
             };
-            match written {
-                Ok(()) | Err(ApiError::NotFound { .. }) => Ok(()),
-                Err(error) => Err(setback(obstacle_of(&error))),
-            }
+            unless_gone(written).map_err(|error| setback(obstacle_of(&error)))
         })
     }
 
@@ -106,7 +103,7 @@ impl WriteChain {
         let mut admission = Admission::begin(self, &request).await?;
         Box::pin(admission.run_steps(None, &mut object)).await?;
         let quotas = quota::quotas_for(&self.registry.cache, Kind::Pod, pod.namespace());
-        quota::charge(&self.registry, quotas, None, &object, true).await
+        quota::charge(&self.registry, quotas, None, &object.into(), true).await
     }
 
     /// The version as admission leaves it.
@@ -137,6 +134,7 @@ impl WriteChain {
         let new = Object::from(change.apply(pod, self.registry.now())?);
         // Each attempt on a full node would take quota from the apps until the next count.
         self.registry.check_room(&old, &new).await.map_err(|error| obstacle_of(&error))?;
+        let (old, new) = (old.into(), new.into());
         quota::charge(&self.registry, quotas, Some(&old), &new, dry_run).await.map_err(|error| obstacle_of(&error))
     }
 }

@@ -27,17 +27,20 @@ mod update;
 
 use std::{sync::Arc, time::Duration};
 
+use futures_util::future::BoxFuture;
 use minipod_apiserver_auth::{Access, roles};
 use minipod_apiserver_storage::error::ApiError;
-use minipod_proto::Kind;
+use minipod_proto::{
+    Kind,
+    v1::{BindBatchRequest, BindResult, Object},
+};
 
 use self::steps::Step;
 use crate::{
     admission::helpers::Injectors,
-    binding::Binder,
     events::Recorder,
     extensions::{self, Extensions},
-    registry::Registry,
+    registry::{Registry, Stored},
     request::{Origin, WriteRequest},
 };
 
@@ -45,11 +48,31 @@ use crate::{
 /// have named no resourceVersion.
 const CONFLICT_TIMEOUT: Duration = Duration::from_secs(30);
 
+/// Gives pods their nodes. The crate minipod-apiserver-binding implements this.
+pub trait PodBinder: Send + Sync {
+    /// Binds the pods of a `BindBatch` request. Returns one result for each item, in the order of the items.
+    ///
+    /// # Errors
+    /// When the request is invalid, or the store cannot be reached and nothing was written.
+    fn bind(&self, request: BindBatchRequest) -> BoxFuture<'_, Result<Vec<BindResult>, ApiError>>;
+
+    /// Writes a new pod, which the chain has admitted, and binds it to the node that its spec names.
+    ///
+    /// # Errors
+    /// When the pod's name is taken, or the node cannot take it.
+    fn create_on_node<'a>(
+        &'a self,
+        key: String,
+        pod: &'a Object,
+        dry_run: bool,
+    ) -> BoxFuture<'a, Result<Stored, ApiError>>;
+}
+
 /// The parts of the server that carry out writes.
 #[expect(missing_docs, reason = "the types say what the fields are")]
 pub struct WriteChain {
     pub registry: Arc<Registry>,
-    pub binder: Arc<Binder>,
+    pub binder: Arc<dyn PodBinder>,
     pub recorder: Recorder,
     pub access: Arc<Access>,
     pub extensions: Arc<Extensions>,

@@ -3,8 +3,9 @@
 //! A pod without a webhook, a policy or a quota waits for nothing here. The futures of the other steps are boxed, so
 //! that they do not enlarge the future of every write.
 
+use minipod_api_types::{DecodedObject, Service};
 use minipod_apiserver_http::notes;
-use minipod_apiserver_kinds::{self as kinds, ObjectDraft, WriteContext, managed_fields};
+use minipod_apiserver_kinds::{self as kinds, ObjectDraft, Subresource, WriteContext, managed_fields};
 use minipod_apiserver_storage::error::ApiError;
 use minipod_kube_schema::ineffective;
 use minipod_proto::{
@@ -20,11 +21,11 @@ use super::{
 };
 use crate::{
     admission::{
-        addresses, exposure, helpers, ingress, ingress_class, limit_range, pod_additions, pod_security, priority,
-        quota, service_account, service_links, signers, storage_class,
+        addresses, escalation, exposure, helpers, ingress, ingress_class, limit_range, pod_additions, pod_security,
+        priority, quota, service_account, service_links, signers, storage_class,
     },
     extensions::{Payload, validate_custom},
-    registry::OBJECT_LIMIT_BYTES,
+    registry::{OBJECT_LIMIT_BYTES, addresses::AddressChange},
     request::{Origin, WriteRequest},
 };
 
@@ -39,7 +40,9 @@ pub(super) struct Admission<'a> {
     /// Whether the caller judges the quotas itself.
     pub skips_quotas: bool,
     /// The object for which the quotas were charged, so that the next attempt is not charged again.
-    charged: Option<Box<Object>>,
+    charged: Option<Box<DecodedObject>>,
+    /// The addresses that the commit of a Service must reserve and free.
+    pub addresses: AddressChange,
 }
 
 impl<'a> Admission<'a> {
@@ -51,14 +54,15 @@ impl<'a> Admission<'a> {
             trial: None,
             skips_quotas: false,
             charged: None,
+            addresses: AddressChange::default(),
         })
     }
 
     /// Turns `new`, the object as it was sent, into the object to store. `old` is the stored object of an update. Both
     /// have the request's version at first.
     pub async fn run_steps(&mut self, old: Option<&Object>, new: &mut Object) -> Result<(), ApiError> {
-        let mut draft = ObjectDraft::from(std::mem::take(new));
-        let result = self.run_steps_on_draft(old, &mut draft).await;
+        let (old, mut draft) = (old.cloned().map(ObjectDraft::from), ObjectDraft::from(std::mem::take(new)));
+        let result = self.run_steps_on_draft(old.as_ref(), &mut draft).await;
         *new = draft.into_object();
         if !self.request.is_apply {
             drop_owners_if_too_large(new);
@@ -66,13 +70,12 @@ impl<'a> Admission<'a> {
         result
     }
 
-    /// The steps share the parsed content of both objects. A step that takes `printed_mut` makes the next step parse
-    /// again, so it does that only for the kinds that it changes.
-    async fn run_steps_on_draft(&mut self, old: Option<&Object>, new: &mut ObjectDraft) -> Result<(), ApiError> {
-        let stored = old.cloned().map(ObjectDraft::from);
-        let stored = stored.as_ref();
+    /// The steps share the parsed content of both objects.
+    async fn run_steps_on_draft(&mut self, old: Option<&ObjectDraft>, new: &mut ObjectDraft) -> Result<(), ApiError> {
         let Admission { chain, request, .. } = *self;
-        let registry = &*chain.registry;
+        let (registry, extensions) = (&*chain.registry, &*chain.extensions);
+        let (kind, subresource) = (request.resource.kind(), request.subresource);
+        let has_spec = matches!(subresource, Subresource::None | Subresource::EphemeralContainers);
         let context = WriteContext {
             now: registry.now(),
             client: (request.origin == Origin::Client).then_some(request.user),
@@ -82,161 +85,124 @@ impl<'a> Admission<'a> {
         let tried = new.as_pod().filter(|_| request.origin == Origin::Trial && self.trial.is_none());
         let mut injected = tried.map(|pod| pod.spec().helpers.clone()).unwrap_or_default();
         let mut additions = None;
+        self.addresses = AddressChange::default();
         for step in steps::of(request) {
-            match (step, old) {
-                (Step::StoreSpace, _) => registry.space.admit()?,
-                (Step::IneffectiveFields, _) => {
-                    let kind = request.resource.kind();
-                    if request.subresource == kinds::Subresource::None && ineffective::concerns(kind) {
-                        let warnings = ineffective::warnings(kind, &new.to_json());
-                        notes::add(|notes| notes.warnings.extend(warnings));
-                    }
+            match step {
+                Step::StoreSpace => registry.space.admit()?,
+                Step::IneffectiveFields if has_spec && ineffective::concerns(kind, new.as_pod()) => {
+                    notes::add(|notes| notes.warnings.extend(ineffective::warnings(kind, &new.to_json())));
                 }
-                (Step::Defaults, _) => {
+                Step::Defaults => {
                     kinds::check_content(new)?;
                     kinds::set_defaults(new, &context);
                 }
-                (Step::Lifecycle, _) => self.check_lifecycle(&new.meta().namespace).await?,
-                (Step::FieldOwners, _) if request.is_apply => {}
-                (Step::FieldOwners, _) => {
+                Step::Lifecycle => self.check_lifecycle(&new.meta().namespace).await?,
+                Step::FieldOwners if !request.is_apply => {
                     let owner = || request.field_owner(context.now);
-                    managed_fields::record_update(stored, new, request.subresource, context.custom_version, owner);
+                    managed_fields::record_update(old, new, subresource, context.custom_version, owner);
                 }
-                (Step::MutatingWebhooks | Step::Policies | Step::ValidatingWebhooks, _)
-                    if !self.has_admission_rules => {}
-                (Step::MutatingWebhooks, _) => Box::pin(self.mutate(old, new.with_text_mut())).await?,
-                (Step::IngressClass, _) => {
-                    if request.resource.kind() == Kind::Ingress {
-                        ingress_class::set_default(&registry.cache, new.with_text_mut());
-                    }
+                Step::IngressClass if kind == Kind::Ingress => ingress_class::set_default(&registry.cache, new),
+                Step::InjectHelpers if let Some(pod) = new.as_pod_mut() => {
+                    chain.injectors.inject(registry, pod, context.now).await?;
+                    injected.clone_from(&pod.spec().helpers);
                 }
-                (Step::StorageClass, _) => {
-                    if let Some(typed) = new.as_protobuf_mut() {
-                        storage_class::set_default(registry, typed).await?;
-                    }
+                Step::EarlyAdditions if let Some(pod) = new.as_pod_mut() => {
+                    additions = pod_additions::before_webhooks(&registry.cache, pod, self.has_admission_rules);
                 }
-                (Step::LimitDefaults, _) => {
-                    if let Some(typed) = new.as_protobuf_mut() {
-                        limit_range::apply_to_new(&registry.cache, typed)?;
-                    }
+                Step::EarlyAdditions if kind == Kind::Namespace => service_links::mark_old_namespaces(registry).await?,
+                Step::MutatingWebhooks if self.has_admission_rules => Box::pin(self.mutate(old, new)).await?,
+                Step::StorageClass if let Some(object) = new.as_protobuf_mut() => {
+                    storage_class::set_default(registry, object).await?;
                 }
-                (Step::InjectHelpers, _) => {
-                    if let Some(pod) = new.as_pod_mut() {
-                        chain.injectors.inject(registry, pod, context.now).await?;
-                        injected.clone_from(&pod.spec().helpers);
-                    }
+                Step::LimitDefaults if let Some(object) = new.as_protobuf_mut() => {
+                    limit_range::apply_to_new(&registry.cache, object)?;
                 }
-                (Step::EarlyAdditions, _) => match new.as_pod_mut() {
-                    Some(pod) => {
-                        additions = pod_additions::before_webhooks(&registry.cache, pod, self.has_admission_rules)
-                    }
-                    None if request.resource.kind() == Kind::Namespace => {
-                        service_links::mark_old_namespaces(registry).await?
-                    }
-                    None => {}
-                },
-                (Step::Additions, _) => {
-                    if let Some(pod) = new.as_pod_mut() {
-                        pod_additions::after_webhooks(registry, pod, additions.take(), context.client.is_some())
-                            .await?;
-                    }
+                Step::KeepHelpers if let Some(pod) = new.as_pod_mut() => {
+                    self.keep_helpers(old.and_then(ObjectDraft::as_pod), pod, std::mem::take(&mut injected))?;
                 }
-                (Step::KeepHelpers, _) => self.keep_helpers(old, new, std::mem::take(&mut injected))?,
-                (Step::Priority, _) => {
-                    if let Some(pod) = new.as_pod_mut() {
-                        priority::resolve(registry, pod).await?;
-                    }
+                Step::Priority if let Some(pod) = new.as_pod_mut() => priority::resolve(registry, pod).await?,
+                Step::ServiceAccount if let Some(pod) = new.as_pod_mut() => {
+                    service_account::resolve(registry, pod).await?
                 }
-                (Step::ServiceAccount, _) => {
-                    if let Some(pod) = new.as_pod_mut() {
-                        service_account::resolve(registry, pod).await?;
-                    }
+                Step::Additions if let Some(pod) = new.as_pod_mut() => {
+                    pod_additions::after_webhooks(registry, pod, additions.take(), context.client.is_some()).await?;
                 }
-                (Step::Prepare, _) => match stored {
+                Step::Prepare => match old {
                     None => kinds::prepare_create(new, &context)?,
-                    Some(stored) => kinds::prepare_update(stored, new, request.subresource, &context)?,
+                    Some(old) => kinds::prepare_update(old, new, subresource, &context)?,
                 },
-                (Step::Validate, _) => {
-                    let validate = if context.client.is_some() { kinds::validate } else { kinds::validate_own };
-                    let checked = validate(stored, new, request.subresource).map_err(ApiError::from);
-                    match request.resource.custom() {
-                        Some(custom) => both(checked, Box::pin(validate_custom(custom, stored, new)).await)?,
-                        None => checked?,
-                    }
-                    if let Some(pod) = new.as_pod().filter(|_| old.is_none() && context.client.is_some()) {
-                        kinds::pod::check_pod_of_client(pod).map_err(|problems| ApiError::invalid([problems]))?;
-                    }
-                    if request.resource.kind() == Kind::CustomResourceDefinition {
-                        chain.extensions.accept_names(old, new.with_text_mut());
-                    }
+                Step::Validate => self.validate(old, new).await?,
+                Step::Escalation => escalation::check(&chain.access, request.user, old, new)?,
+                Step::Signers if kind == Kind::CertificateSigningRequest => {
+                    signers::admit(&chain.access, request, old, new)?
                 }
-                // An update that changes nothing grants nothing, and takes no address.
-                (Step::Escalation | Step::Addresses, Some(old)) if old == new.with_text() => {}
-                (Step::Escalation, _) => chain.access.may_write(request.user, old, new.with_text())?,
-                (Step::Signers, _) => {
-                    if request.resource.kind() == Kind::CertificateSigningRequest {
-                        signers::admit(&chain.access, request, old, new.with_text_mut())?;
-                    }
+                // An update that changes nothing takes no address.
+                Step::Addresses if kind == Kind::Service && old != Some(&*new) => {
+                    self.addresses = Box::pin(addresses::assign(registry, old, new)).await?;
                 }
-                (Step::Addresses, _) => {
-                    exposure::check(registry, old, new.with_text())?;
-                    if request.resource.kind() == Kind::Service {
-                        Box::pin(addresses::assign(registry, old, new.with_text_mut())).await?;
-                    }
+                Step::Addresses if kind == Kind::Namespace => {
+                    exposure::check_balancer_switch(old.map(ObjectDraft::meta), new.meta())?;
                 }
-                (Step::LimitBounds | Step::Expansion, None) => {}
-                (Step::Expansion, Some(old)) => storage_class::check_expansion(registry, old, new.with_text()).await?,
-                (Step::LimitBounds, Some(old)) => limit_range::check_update(&registry.cache, old, new.with_text())?,
-                (Step::PodSecurity, _) => match stored {
+                Step::LimitBounds if let Some((old, new)) = old.zip(new.as_protobuf_mut()) => {
+                    limit_range::check_update(&registry.cache, old.maybe_without_text(), new)?;
+                }
+                Step::Expansion if let Some((old, new)) = old.zip(new.as_protobuf_mut()) => {
+                    storage_class::check_expansion(registry, old.maybe_without_text(), new).await?;
+                }
+                Step::PodSecurity => match old {
                     None => pod_security::check_create(registry, new).await?,
-                    Some(stored) => pod_security::check_update(registry, stored, new)?,
+                    Some(old) => pod_security::check_update(registry, old, new)?,
                 },
-                (Step::TypeChecking, _) => {
-                    if request.resource.kind() == Kind::ValidatingAdmissionPolicy
-                        && old.is_none_or(|old| old.meta().generation != new.meta().generation)
-                        && let Some(policy) = new.with_text_mut().as_document_mut()
-                    {
-                        Box::pin(chain.extensions.check_types(policy)).await?;
-                    }
+                Step::TypeChecking
+                    if kind == Kind::ValidatingAdmissionPolicy
+                        && old.is_none_or(|old| old.meta().generation != new.meta().generation) =>
+                {
+                    Box::pin(extensions.check_types(new)).await?;
                 }
-                (Step::IngressAnnotations, _) => match (request.resource.kind(), request.subresource) {
-                    (Kind::Ingress, kinds::Subresource::None) => {
-                        ingress::admit(&registry.cache, new.with_text_mut(), request.dry_run)
-                    }
-                    (Kind::IngressClass, _) => ingress_class::check(&registry.cache, old, new.with_text())?,
-                    _ => {}
-                },
-                (Step::SleepAnnotations, _) => {
-                    notes::add(|notes| notes.warnings.extend(kinds::misspelled_sleep_annotations(new)));
+                Step::IngressAnnotations if kind == Kind::Ingress && subresource == Subresource::None => {
+                    ingress::admit(&registry.cache, new, request.dry_run);
                 }
-                (Step::Policies, _) => {
-                    Box::pin(chain.extensions.check_policies(request, Payload::Object { old, new: new.with_text() }))
-                        .await?
+                Step::IngressAnnotations if kind == Kind::IngressClass => {
+                    ingress_class::check(&registry.cache, old, new)?
                 }
-                (Step::ValidatingWebhooks, _) => {
-                    Box::pin(
-                        chain
-                            .extensions
-                            .ask_validating_webhooks(request, Payload::Object { old, new: new.with_text() }),
-                    )
-                    .await?;
+                Step::SleepAnnotations => {
+                    notes::add(|notes| notes.warnings.extend(kinds::misspelled_sleep_annotations(new)))
                 }
-                (Step::StorageVersion, _) => {
-                    if let Some(custom) = request.resource.custom() {
-                        chain
-                            .extensions
-                            .convert(&custom.storage_version(), std::slice::from_mut(new.with_text_mut()))
-                            .await?;
-                    }
+                Step::Policies if self.has_admission_rules => {
+                    Box::pin(extensions.check_policies(request, Payload::Object { old, new })).await?;
                 }
-                (Step::Quota, _) if self.skips_quotas => {}
-                (Step::Quota, _) => self.charge_quotas(old, new.with_text()).await?,
+                Step::ValidatingWebhooks if self.has_admission_rules => {
+                    Box::pin(extensions.ask_validating_webhooks(request, Payload::Object { old, new })).await?;
+                }
+                Step::StorageVersion if let Some(custom) = request.resource.custom() => {
+                    Box::pin(extensions.convert_draft(&custom.storage_version(), new)).await?;
+                }
+                Step::Quota if !self.skips_quotas => self.charge_quotas(old, new).await?,
+                // The step has no work for this object.
+                _ => {}
             }
         }
         Ok(())
     }
 
-    async fn mutate(&self, old: Option<&Object>, new: &mut Object) -> Result<(), ApiError> {
+    async fn validate(&self, old: Option<&ObjectDraft>, new: &mut ObjectDraft) -> Result<(), ApiError> {
+        let is_from_client = self.request.origin == Origin::Client;
+        let validate = if is_from_client { kinds::validate } else { kinds::validate_own };
+        let checked = validate(old, new, self.request.subresource).map_err(ApiError::from);
+        match self.request.resource.custom() {
+            Some(custom) => both(checked, Box::pin(validate_custom(custom, old, new)).await)?,
+            None => checked?,
+        }
+        if let Some(pod) = new.as_pod().filter(|_| old.is_none() && is_from_client) {
+            kinds::pod::check_pod_of_client(pod).map_err(|problems| ApiError::invalid([problems]))?;
+        }
+        if self.request.resource.kind() == Kind::CustomResourceDefinition {
+            self.chain.extensions.accept_names(old, new);
+        }
+        Ok(())
+    }
+
+    async fn mutate(&self, old: Option<&ObjectDraft>, new: &mut ObjectDraft) -> Result<(), ApiError> {
         let preview = match new.as_pod_mut() {
             Some(pod) if old.is_none() && self.trial.is_none() => {
                 Some(PodPreview::begin(&self.chain.registry, pod).await)
@@ -250,14 +216,8 @@ impl<'a> Admission<'a> {
         Ok(())
     }
 
-    fn keep_helpers(
-        &self,
-        old: Option<&Object>,
-        new: &mut ObjectDraft,
-        mut injected: Vec<PodHelper>,
-    ) -> Result<(), ApiError> {
-        let Some(pod) = new.as_pod_mut() else { return Ok(()) };
-        if let Some(old) = old.and_then(Object::as_pod) {
+    fn keep_helpers(&self, old: Option<&Pod>, pod: &mut Pod, mut injected: Vec<PodHelper>) -> Result<(), ApiError> {
+        if let Some(old) = old {
             return helpers::keep(old, pod, self.request.subresource);
         }
         let Some((running, source)) = self.trial else {
@@ -265,7 +225,10 @@ impl<'a> Admission<'a> {
             return helpers::set(pod, injected);
         };
         let mut versions = running.spec().helpers.clone();
-        versions.iter_mut().filter(|it| it.source == source).for_each(|version| helpers::take_changes(version, pod));
+        versions
+            .iter_mut()
+            .filter(|version| version.source == source)
+            .for_each(|version| helpers::take_changes(version, pod));
         pod.clone_from(running);
         helpers::set(pod, versions)
     }
@@ -284,9 +247,9 @@ impl<'a> Admission<'a> {
         }
     }
 
-    async fn charge_quotas(&mut self, old: Option<&Object>, new: &Object) -> Result<(), ApiError> {
+    async fn charge_quotas(&mut self, old: Option<&ObjectDraft>, new: &ObjectDraft) -> Result<(), ApiError> {
         // Quotas count only what is in a spec.
-        if old.is_some_and(|old| !minipod_api_types::has_new_spec(old, new)) {
+        if old.is_some_and(|old| !new.has_new_spec(old)) {
             return Ok(());
         }
         let registry = &*self.chain.registry;
@@ -296,12 +259,16 @@ impl<'a> Admission<'a> {
             return Ok(());
         }
         // A name that is taken must cost nothing. The commit of a dry run reports it, after its other checks.
-        let key = new.key();
+        let key = new.maybe_without_text().key();
         if old.is_none() && Box::pin(registry.read(kind, &key)).await?.is_some() {
             return if self.request.dry_run { Ok(()) } else { Err(ApiError::Exists { kind, key }) };
         }
-        Box::pin(quota::charge(registry, quotas, self.charged.as_deref().or(old), new, self.request.dry_run)).await?;
-        self.charged = Some(Box::new(new.clone()));
+        // Of all documents, only a Service counts by its content.
+        let decoded = |object: &ObjectDraft| Box::new(object.to_decoded::<Service>());
+        let (stored, new) = (old.map(decoded), decoded(new));
+        let counted = self.charged.as_deref().or(stored.as_deref());
+        Box::pin(quota::charge(registry, quotas, counted, &new, self.request.dry_run)).await?;
+        self.charged = Some(new);
         Ok(())
     }
 }

@@ -10,7 +10,7 @@ use minipod_apiserver_cache::entry::CachedObject;
 use minipod_apiserver_kinds::{self as kinds, Subresource, managed_fields};
 use minipod_apiserver_storage::error::ApiError;
 use minipod_component_base::backoff::Backoff;
-use minipod_proto::v1::Object;
+use minipod_proto::{Kind, v1::Object};
 
 use super::{CONFLICT_TIMEOUT, WriteChain, conflict_timeout, run_steps::Admission};
 use crate::{
@@ -133,9 +133,12 @@ impl Update<'_> {
             // The encoding checks the size.
             registry::encode(self.request.resource.kind(), self.key, &new)?;
             Some(stored.revision)
+        } else if completes_deletion(&stored.object, &new) {
+            registry.replace(stored, None).await?
+        } else if self.request.resource.kind() == Kind::Service {
+            Box::pin(registry.write_service(Some(stored), &new, &self.admission.addresses)).await?
         } else {
-            let kept = (!completes_deletion(&stored.object, &new)).then_some(&new);
-            registry.replace(stored, kept).await?
+            registry.replace(stored, Some(&new)).await?
         };
         let Some(revision) = revision else { return Ok(None) };
         registry::stamp(&mut new, revision);

@@ -3,11 +3,12 @@
 use std::{sync::Arc, time::Duration};
 
 use futures_util::future::BoxFuture;
+use minipod_api_types::{JsonField, WebhookClientConfig};
 use minipod_apiserver_cache::entry::CachedObject;
 use minipod_apiserver_custom::{Converter, Definition, definition, is_undecodable, metadata_problems};
 use minipod_apiserver_kinds::ObjectDraft;
 use minipod_apiserver_storage::error::ApiError;
-use minipod_kube_schema::{defaults, elements, text};
+use minipod_kube_schema::{elements, text};
 use minipod_proto::{
     Kind,
     v1::{Document, Object},
@@ -51,6 +52,19 @@ impl Extensions {
         definitions.iter().flat_map(CustomVersion::all).collect()
     }
 
+    /// The `openAPIV3Schema` of a version as it is stored. Unlike the parsed schema, it has the descriptions.
+    pub fn stored_schema(&self, served: &CustomVersion) -> Option<Json> {
+        let mut stored = self.registry.cache.get(Kind::CustomResourceDefinition, &served.name())?.object.to_json();
+        let position = served.definition.position(&served.version().api_version)?;
+        let version = stored.pointer_mut(&format!("/spec/versions/{position}"))?;
+        Some(version.pointer_mut("/schema/openAPIV3Schema").map(Json::take).unwrap_or_default())
+    }
+
+    fn definition(&self, group: &str, plural: &str) -> Option<Arc<Definition>> {
+        let entry = self.registry.cache.get(Kind::CustomResourceDefinition, &format!("{plural}.{group}"))?;
+        self.definitions.of(&entry, Definition::read)
+    }
+
     /// The other definitions in the group of the definition `name`.
     fn rivals(&self, name: &str) -> Vec<Arc<CachedObject>> {
         let group = |name: &str| name.split_once('.').map(|(_, group)| group.to_owned());
@@ -60,15 +74,13 @@ impl Extensions {
     }
 
     /// Records in the status of a definition which of its names no other definition has.
-    pub(crate) fn accept_names(&self, old: Option<&Object>, new: &mut Object) {
-        let Some(document) = new.as_document_mut() else { return };
-        let rivals = self.rivals(&document.meta().name);
+    pub(crate) fn accept_names(&self, old: Option<&ObjectDraft>, new: &mut ObjectDraft) {
+        let rivals = self.rivals(&new.meta().name);
         let rivals: Vec<_> = rivals.iter().filter_map(|entry| self.definitions.of(entry, Definition::read)).collect();
         let taken: Vec<&Json> = rivals.iter().filter(|rival| rival.is_established).map(|rival| &rival.names).collect();
-        let mut json = document.to_json();
-        definition::accept_names(&old.map(Object::to_json).unwrap_or_default(), &mut json, &taken);
-        document.set_content(json);
-        defaults::apply(document);
+        new.edit_json(|json| {
+            definition::accept_names(&old.map(ObjectDraft::to_json).unwrap_or_default(), json, &taken)
+        });
     }
 
     /// The names of the definitions in the group of the definition `name` that lack one of their names.
@@ -86,8 +98,7 @@ impl Extensions {
             return Ok(None);
         };
         let find = || {
-            let entry = self.registry.cache.get(Kind::CustomResourceDefinition, &format!("{plural}.{group}"))?;
-            let definition = self.definitions.of(&entry, Definition::read).filter(|found| found.group == group)?;
+            let definition = self.definition(group, plural).filter(|found| found.group == group)?;
             CustomVersion::all(&definition).find(|served| served.version().api_version == api_version)
         };
         if let Some(served) = find() {
@@ -104,10 +115,12 @@ impl Extensions {
         let own_version = || {
             let (group, rest) = key.split_once('/').filter(|_| kind == Kind::Custom)?;
             let (plural, _) = rest.split_once('/')?;
-            let entry = self.registry.cache.get(Kind::CustomResourceDefinition, &format!("{plural}.{group}"))?;
-            let definition = self.definitions.of(&entry, Definition::read)?;
+            let definition = self.definition(group, plural)?;
             let stored = self.registry.cache.get(kind, key);
-            let api_version = stored.as_ref().and_then(|it| it.object.as_document()).map_or("", |it| &it.api_version);
+            let api_version = stored
+                .as_ref()
+                .and_then(|entry| entry.object.as_document())
+                .map_or("", |document| &document.api_version);
             Some(CustomVersion::named_or_storage(definition, api_version))
         };
         own_version().map_or(ApiResource::BuiltIn(kind), ApiResource::Custom)
@@ -139,6 +152,17 @@ impl Extensions {
         Ok(object)
     }
 
+    /// As [`Extensions::convert`]. An object that has the version already is not parsed again.
+    pub(crate) async fn convert_draft(&self, to: &CustomVersion, object: &mut ObjectDraft) -> Result<(), ApiError> {
+        let version = to.version();
+        if object.maybe_without_text().as_document().is_some_and(|own| own.api_version == version.api_version) {
+            object.edit_json(|json| version.complete(json));
+        } else {
+            *object = self.convert_one(Some(to), object.to_object()).await?.into();
+        }
+        Ok(())
+    }
+
     /// Converts custom resources to the version `to`. Each object first gets the defaults of its present version. After
     /// the conversion it loses the fields that the new version lacks.
     ///
@@ -154,10 +178,9 @@ impl Extensions {
             let mut others: Vec<(&mut Document, Json)> = Vec::new();
             for document in objects.iter_mut().filter_map(Object::as_document_mut) {
                 let mut json = document.to_json();
-                definition
-                    .position(&document.api_version)
-                    .into_iter()
-                    .for_each(|own| definition.versions[own].complete(&mut json));
+                if let Some(own) = definition.position(&document.api_version) {
+                    definition.versions[own].complete(&mut json);
+                }
                 if document.api_version == *wanted { document.set_content(json) } else { others.push((document, json)) }
             }
             if let Some(converter) = definition.converter.as_ref().filter(|_| !others.is_empty()) {
@@ -165,10 +188,8 @@ impl Extensions {
                     code: 500,
                     message: format!("conversion webhook for {} failed: {why}", to.name()),
                 };
-                let converted = self
-                    .ask_converter(converter, wanted, others.iter().map(|(_, json)| json).collect())
-                    .await
-                    .map_err(failed)?;
+                let sent = others.iter().map(|(_, json)| json).collect();
+                let converted = self.ask_converter(converter, wanted, sent).await.map_err(failed)?;
                 for ((document, json), new) in others.iter_mut().zip(converted) {
                     // Of the metadata, a webhook may change only these two fields.
                     let [labels, annotations] =
@@ -200,8 +221,10 @@ impl Extensions {
     ) -> Result<Vec<Json>, String> {
         let request = json!({"desiredAPIVersion": wanted, "objects": objects});
         let api_version = format!("apiextensions.k8s.io/{}", converter.review_version);
-        let response =
-            self.ask(&converter.client_config, (&api_version, "ConversionReview"), request, CONVERSION_TIMEOUT).await?;
+        let mut config = WebhookClientConfig::default();
+        // A wrong value lets the call fail.
+        config.read(converter.client_config.clone(), &mut Vec::new());
+        let response = self.ask(&config, (&api_version, "ConversionReview"), request, CONVERSION_TIMEOUT).await?;
         if response["result"]["status"] != "Success" {
             return Err(format!("{:.1000}", text(&response["result"]["message"])));
         }
@@ -218,7 +241,9 @@ impl Extensions {
         }
         for (old, new) in objects.iter().zip(converted) {
             let problems = metadata_problems(&new["metadata"]);
-            if let Some(problem) = problems.iter().find(|it| !metadata_problems(&old["metadata"]).contains(it)) {
+            if let Some(problem) =
+                problems.iter().find(|problem| !metadata_problems(&old["metadata"]).contains(problem))
+            {
                 return Err(format!("it returned invalid metadata: {problem}"));
             }
         }

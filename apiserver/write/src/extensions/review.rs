@@ -1,6 +1,8 @@
 //! Builds Kubernetes' `AdmissionRequest`, the description of a write that webhooks and policies get.
 
-use minipod_apiserver_kinds::Subresource;
+use std::borrow::Cow;
+
+use minipod_apiserver_kinds::{ObjectDraft, Subresource};
 use minipod_apiserver_policies::Labels;
 use minipod_apiserver_storage::error::{ApiError, Denial};
 use minipod_decisions::Propagation;
@@ -8,14 +10,14 @@ use minipod_kube_schema::{
     go_form::{AddedMembers, add_empty_members},
     text,
 };
-use minipod_proto::{Kind, v1::Object};
+use minipod_proto::Kind;
 use serde_json::{Value as Json, json};
 
 use super::{Extensions, scale};
 use crate::{
     registry::delete::DeleteOptions,
     request::{Operation, WriteRequest},
-    resource::ApiResource,
+    resource::{ApiResource, with_managed_fields},
 };
 
 /// The objects of a write.
@@ -23,23 +25,23 @@ use crate::{
 pub(crate) enum Payload<'a> {
     /// A creation or an update.
     Object {
-        old: Option<&'a Object>,
-        new: &'a Object,
+        old: Option<&'a ObjectDraft>,
+        new: &'a ObjectDraft,
     },
     Deletion {
-        old: &'a Object,
+        old: &'a ObjectDraft,
         options: &'a DeleteOptions,
     },
     /// A request such as exec. Webhooks get its `body`, and their selectors look at its `target`.
     Action {
-        target: &'a Object,
+        target: &'a ObjectDraft,
         body: &'a Json,
     },
 }
 
 impl<'a> Payload<'a> {
     /// The newest state of the object.
-    pub(super) fn object(self) -> &'a Object {
+    pub(super) fn object(self) -> &'a ObjectDraft {
         match self {
             Payload::Object { new: object, .. }
             | Payload::Deletion { old: object, .. }
@@ -47,9 +49,10 @@ impl<'a> Payload<'a> {
         }
     }
 
-    /// The states of the object that selectors look at.
-    pub(super) fn states(self) -> [Option<&'a Object>; 2] {
-        [Some(self.object()), if let Payload::Object { old, .. } = self { old } else { None }]
+    /// The labels that an `objectSelector` is matched against: those of the new and the old state.
+    pub(super) fn labels(self) -> Vec<&'a Labels> {
+        let old = if let Payload::Object { old, .. } = self { old } else { None };
+        old.into_iter().chain([self.object()]).map(|state| &state.meta().labels).collect()
     }
 }
 
@@ -63,7 +66,7 @@ pub(super) struct Review {
 impl Extensions {
     /// The labels that a `namespaceSelector` is matched against: those of the object's namespace, or of the object
     /// itself if it is a Namespace. `None` for other cluster-scoped objects.
-    pub(super) async fn namespace_labels(&self, object: &Object) -> Result<Option<Labels>, ApiError> {
+    pub(super) async fn namespace_labels(&self, object: &ObjectDraft) -> Result<Option<Labels>, ApiError> {
         match object.meta().namespace.as_str() {
             "" => Ok((object.kind_of() == Some(Kind::Namespace)).then(|| object.meta().labels.clone())),
             name => Ok(Some(self.registry.get_by_key(Kind::Namespace, name).await?.meta().labels.clone())),
@@ -119,13 +122,16 @@ impl Extensions {
         &self,
         resource: &ApiResource,
         subresource: Subresource,
-        object: &Object,
+        object: &ObjectDraft,
     ) -> Result<(Json, AddedMembers), ApiError> {
-        let object = self.convert_one(resource.custom(), object.clone()).await?;
-        if subresource == Subresource::Scale {
-            return Ok((scale::of(&object, resource), AddedMembers::default()));
+        let mut object = Cow::Borrowed(object);
+        if let Some(custom) = resource.custom() {
+            self.convert_draft(custom, object.to_mut()).await?;
         }
-        let mut json = resource.encode_with_managed_fields(&object);
+        if subresource == Subresource::Scale {
+            return Ok((scale::of_json(object.to_json(), resource), AddedMembers::default()));
+        }
+        let mut json = with_managed_fields(resource.encode_json(object.to_json()), object.meta());
         let added = resource.built_in_schema().map(|schema| add_empty_members(schema, &mut json));
         Ok((json, added.unwrap_or_default()))
     }
@@ -183,7 +189,7 @@ fn group_version_resource(resource: &ApiResource) -> Json {
 }
 
 /// Removes the members that Go leaves out: null, the empty text and the empty map.
-fn without_unset(mut json: Json) -> Json {
+pub(super) fn without_unset(mut json: Json) -> Json {
     if let Some(fields) = json.as_object_mut() {
         fields.retain(|_, value| !value.is_null() && value != "" && *value != json!({}));
     }

@@ -12,11 +12,16 @@ use crate::resource::{ApiResource, CustomVersion};
 
 impl Extensions {
     /// A version of the custom kind that an autoscaler refers to.
-    pub(super) fn custom_kind(&self, object: &Reference) -> Result<CustomVersion, String> {
+    ///
+    /// # Errors
+    /// When no definition has that kind.
+    pub fn custom_kind(&self, object: &Reference) -> Result<CustomVersion, String> {
         let Reference { kind, .. } = object;
         let group = object.group();
-        let found =
-            self.custom_versions().into_iter().find(|it| it.definition.group == group && it.definition.kind() == kind);
+        let found = self
+            .custom_versions()
+            .into_iter()
+            .find(|served| served.definition.group == group && served.definition.kind() == kind);
         found.ok_or_else(|| format!("no matches for kind {kind:?} in group {group:?}"))
     }
 
@@ -26,7 +31,9 @@ impl Extensions {
     /// # Errors
     /// When no version of a custom kind has the subresource `scale`.
     pub fn scalable(&self, kind: Kind, key: &str) -> Result<ApiResource, String> {
-        let has_scale = |it: &ApiResource| it.custom_schema().map_or(kind != Kind::Custom, |it| it.scale.is_some());
+        let has_scale = |resource: &ApiResource| {
+            resource.custom_schema().map_or(kind != Kind::Custom, |version| version.scale.is_some())
+        };
         let found = self.resource_of(kind, key).with_equivalents().into_iter().find(has_scale);
         found.ok_or_else(|| "the workload has no scale: want subresources.scale in its CustomResourceDefinition".into())
     }
@@ -55,13 +62,16 @@ fn paths(resource: &ApiResource) -> Scale {
 
 /// The `Scale` of an object.
 pub fn of(object: &Object, resource: &ApiResource) -> Json {
+    of_json(object.to_json(), resource)
+}
+
+pub(super) fn of_json(mut json: Json, resource: &ApiResource) -> Json {
     let paths = paths(resource);
-    let mut json = object.to_json();
     let count = |path: &str| at(&json, path).as_i64().unwrap_or(0);
     let mut status = json!({"replicas": count(&paths.present)});
-    let selector = match object.kind_of() {
-        Some(Kind::Custom) | None => at(&json, &paths.selector).as_str().map(str::to_owned),
-        Some(kind) => pod_selector(kind, &json["spec"]).ok().map(|selector| selector.to_string()),
+    let selector = match resource.kind() {
+        Kind::Custom => at(&json, &paths.selector).as_str().map(str::to_owned),
+        kind => pod_selector(kind, &json["spec"]).ok().map(|selector| selector.to_string()),
     };
     if let Some(selector) = selector {
         status["selector"] = selector.into();

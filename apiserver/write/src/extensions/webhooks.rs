@@ -3,14 +3,14 @@
 use std::{collections::BTreeSet, sync::Arc, time::Instant};
 
 use futures_util::future::join_all;
+use minipod_api_types::{FailurePolicy, ReinvocationPolicy};
 use minipod_apiserver_cel::on_large_stack;
 use minipod_apiserver_http::{notes, operations};
-use minipod_apiserver_kinds::{self as kinds, Subresource, WriteContext};
-use minipod_apiserver_policies::{Input, conditions_hold};
+use minipod_apiserver_kinds::{self as kinds, ObjectDraft, Subresource, WriteContext};
+use minipod_apiserver_policies::{Input, Webhook};
 use minipod_apiserver_storage::error::ApiError;
 use minipod_identity::User;
 use minipod_kube_schema::{go_form::AddedMembers, text};
-use minipod_proto::v1::Object;
 use serde_json::Value as Json;
 
 use super::{
@@ -18,8 +18,8 @@ use super::{
     review::{Review, forbidden},
     run_blocking, scale,
     webhook_metrics::timed,
-    webhook_response::Response,
-    webhook_rules::{FailurePolicy, MUTATING, ReinvocationPolicy, VALIDATING, Webhook},
+    webhook_response::{AdmissionResponse, Patches},
+    webhook_rules::{MUTATING, VALIDATING, wanted_resource},
 };
 use crate::{
     request::{Operation, WriteRequest},
@@ -45,8 +45,8 @@ impl Extensions {
     pub(crate) async fn mutate(
         &self,
         request: &WriteRequest<'_>,
-        old: Option<&Object>,
-        new: &mut Object,
+        old: Option<&ObjectDraft>,
+        new: &mut ObjectDraft,
     ) -> Result<(), ApiError> {
         for request in request.as_reviewed() {
             let webhooks = self.webhooks_for(MUTATING, &request);
@@ -63,10 +63,13 @@ impl Extensions {
                     };
                     let patched = patched(&request, new, allowed);
                     if let Some(changed) = patched.map_err(|why| failed(webhook, &format!("its patch: {why}")))? {
-                        *new = self.convert_one(request.resource.custom(), changed).await?;
+                        *new = changed;
+                        if let Some(custom) = request.resource.custom() {
+                            self.convert_draft(custom, new).await?;
+                        }
                         outdated.append(&mut up_to_date);
                     }
-                    if webhook.reinvocation_policy == ReinvocationPolicy::IfNeeded {
+                    if webhook.spec.reinvocation_policy == ReinvocationPolicy::IfNeeded {
                         up_to_date.insert(index);
                     }
                 }
@@ -113,8 +116,8 @@ impl Extensions {
         request: &WriteRequest<'_>,
         payload: Payload<'_>,
     ) -> Result<Option<Allowed>, ApiError> {
-        let Some(resource) = webhook.wanted_resource(request) else { return Ok(None) };
-        if !webhook.selects(self.namespace_labels(payload.object()).await?.as_ref(), payload.states()) {
+        let Some(resource) = wanted_resource(&webhook.requests, request, None) else { return Ok(None) };
+        if !webhook.requests.selects(self.namespace_labels(payload.object()).await?.as_ref(), &payload.labels()) {
             return Ok(None);
         }
         let Review { request: review, added } = self.admission_request(request, &resource, payload).await?;
@@ -132,17 +135,18 @@ impl Extensions {
             Err(why) => Err(forbidden(request, &payload.object().meta().name, 403, "Forbidden", &why)),
         };
         let (mut response, patch) = match answer {
-            Err(error) if webhook.failure_policy == FailurePolicy::Ignore => {
-                tracing::warn!(webhook = webhook.name, %error, "a webhook has failed, and is ignored");
+            Err(error) if webhook.spec.failure_policy == FailurePolicy::Ignore => {
+                tracing::warn!(webhook = webhook.spec.name, %error, "a webhook has failed, and is ignored");
                 return Ok(None);
             }
             answer => answer?,
         };
         notes::add(|notes| notes.warnings.extend(response.warnings.take().unwrap_or_default()));
         let annotations = response.audit_annotations.iter().flatten();
-        let annotations = annotations.map(|(key, value)| (format!("{}/{key}", webhook.name), text(value).to_owned()));
+        let annotations =
+            annotations.map(|(key, value)| (format!("{}/{key}", webhook.spec.name), text(value).to_owned()));
         notes::audit(|facts| facts.annotations.extend(annotations));
-        if let Some(denial) = response.denial(&webhook.name) {
+        if let Some(denial) = response.denial(&webhook.spec.name) {
             return Err(denial);
         }
         if matches!(payload, Payload::Deletion { .. }) && !patch.is_empty() {
@@ -158,38 +162,39 @@ impl Extensions {
         user: &User,
         review: Json,
     ) -> Result<(Result<bool, String>, Json), ApiError> {
-        if webhook.match_conditions.is_empty() {
+        if webhook.spec.match_conditions.is_empty() {
             return Ok((Ok(true), review));
         }
         let webhook = Arc::clone(webhook);
         let authorize = self.authorizer(user);
         run_blocking(move || {
             let input = || Input { request: &review, namespace: &Json::Null, authorize: &authorize };
-            let is_met = on_large_stack(|| conditions_hold(&webhook.match_conditions, &input()));
+            let is_met = on_large_stack(|| webhook.conditions_hold(&input()));
             (is_met.and_then(|is_met| is_met), review)
         })
         .await
     }
 
     /// Sends a review to a webhook. Returns the response and the operations of its patch.
-    async fn send(&self, webhook: &Webhook, review: Json) -> Result<(Response, Vec<Json>), String> {
-        let api_version = webhook.review_api_version();
+    async fn send(&self, webhook: &Webhook, review: Json) -> Result<(AdmissionResponse, Vec<Json>), String> {
+        let api_version = format!("admission.k8s.io/{}", webhook.review_version);
         let response =
-            self.ask(&webhook.client_config, (&api_version, "AdmissionReview"), review, webhook.timeout()).await?;
+            self.ask(&webhook.spec.client_config, (&api_version, "AdmissionReview"), review, webhook.timeout()).await?;
         let invalid = |why: String| format!("received invalid webhook response: {why}");
-        let response: Response = serde_json::from_value(response).map_err(|error| invalid(error.to_string()))?;
-        let patch = response.operations(webhook.patches()).map_err(invalid)?;
+        let response: AdmissionResponse =
+            serde_json::from_value(response).map_err(|error| invalid(error.to_string()))?;
+        let patch = response.operations(Patches::of(webhook)).map_err(invalid)?;
         Ok((response, patch))
     }
 }
 
 fn failed(webhook: &Webhook, why: &str) -> ApiError {
-    let message = format!("Internal error occurred: failed calling webhook {:?}: {why}", webhook.name);
+    let message = format!("Internal error occurred: failed calling webhook {:?}: {why}", webhook.spec.name);
     ApiError::Refused { code: 500, message }
 }
 
 /// The object after a webhook's patch, with its defaults; `None` if nothing changes.
-fn patched(request: &WriteRequest, object: &Object, allowed: Allowed) -> Result<Option<Object>, String> {
+fn patched(request: &WriteRequest, object: &ObjectDraft, allowed: Allowed) -> Result<Option<ObjectDraft>, String> {
     let Allowed { mut resource, sent_object, added, patch } = allowed;
     if patch.is_empty() {
         return Ok(None);
@@ -204,19 +209,18 @@ fn patched(request: &WriteRequest, object: &Object, allowed: Allowed) -> Result<
     if renames_stored || ["/apiVersion", "/kind", "/metadata/namespace"].into_iter().any(changes) {
         return Err("it makes another object: want the same kind, namespace and name".into());
     }
-    let mut new = if request.subresource == Subresource::Scale {
+    let new = if request.subresource == Subresource::Scale {
         resource = request.resource.clone();
-        scale::with_replicas(object, &resource, scale::replicas(&json).map_err(|error| error.to_string())?)
+        scale::with_replicas(&object.to_object(), &resource, scale::replicas(&json).map_err(|error| error.to_string())?)
     } else {
         added.remove_unused(&mut json);
         // A webhook that was built for a newer Kubernetes may add fields that this server does not know.
         resource.remove_unknown_fields(&mut json);
         resource.decode(json).map_err(|problems| problems.to_string())?
     };
-    if let Some(meta) = new.meta_mut() {
-        meta.managed_fields_json.clone_from(&object.meta().managed_fields_json);
-    }
+    let mut new = ObjectDraft::from(new);
+    new.meta_mut().managed_fields_json.clone_from(&object.meta().managed_fields_json);
     let context = WriteContext { custom_version: resource.custom_schema(), ..WriteContext::default() };
-    kinds::ObjectDraft::edit(&mut new, |new| kinds::set_defaults(new, &context));
+    kinds::set_defaults(&mut new, &context);
     Ok(Some(new))
 }

@@ -14,10 +14,10 @@ use minipod_apiserver_storage::{
     ledger::{self, Charge, Ledger, Refusal, writers::Writer},
 };
 use minipod_component_base::backoff::Backoff;
-use minipod_proto::{Kind, resize, v1::Object};
+use minipod_proto::{Kind, Resource as _, resize, v1::Object};
 use prost::Message;
 
-use super::{ATTEMPTS, Registry, Stored, Verdict, Written, addresses};
+use super::{ATTEMPTS, Registry, Stored, Verdict, Written, addresses::AddressChange};
 
 /// Largest encoded object, in bytes. Together with a ledger it stays below etcd's default limit for a request, 1.5 MiB.
 pub(crate) const OBJECT_LIMIT_BYTES: usize = 1_400_000;
@@ -65,23 +65,6 @@ impl Transaction {
     }
 }
 
-/// The present state of an object.
-struct CurrentState {
-    entry: Arc<CachedObject>,
-    /// Whether the state comes from the cache, which may be behind the store.
-    is_cached: bool,
-}
-
-impl CurrentState {
-    fn from_cache(cached: Arc<CachedObject>) -> CurrentState {
-        CurrentState { entry: cached, is_cached: true }
-    }
-
-    fn from_store(entry: CachedObject) -> CurrentState {
-        CurrentState { entry: Arc::new(entry), is_cached: false }
-    }
-}
-
 impl Registry {
     /// Changes an object: `decide` gets its present state, and the result is written. If the object has changed
     /// meanwhile, `decide` is called again. The write passes no step of the write chain: no defaults, validation,
@@ -111,22 +94,21 @@ impl Registry {
     where
         F: FnMut(&Object) -> Result<Verdict, ApiError>,
     {
-        let mut base = self.cache.get(kind, key).map(CurrentState::from_cache);
+        let missing = || ApiError::NotFound { kind, key: key.to_owned() };
+        let mut known = self.cache.get(kind, key);
         let mut ledger_hint = None;
         let mut backoff = Backoff::new(Duration::from_millis(1), Duration::from_millis(50));
         for attempt in 0..ATTEMPTS {
-            let present = match base.take() {
-                Some(base) => base,
-                None => {
-                    let read = self.read(kind, key).await?;
-                    CurrentState::from_store(read.ok_or(ApiError::NotFound { kind, key: key.to_owned() })?)
-                }
+            // The cache may be behind the store.
+            let is_cached = attempt == 0 && known.is_some();
+            let entry = match known.take() {
+                Some(entry) => entry,
+                None => Arc::new(self.read(kind, key).await?.ok_or_else(missing)?),
             };
-            let entry = &*present.entry;
             let verdict = match decide(&entry.object) {
                 // These results write nothing, so no guard would detect a stale cache. Decide again with the store's
                 // state.
-                Ok(Verdict::Keep) | Err(_) if present.is_cached => continue,
+                Ok(Verdict::Keep) | Err(_) if is_cached => continue,
                 verdict => verdict?,
             };
             let mut new = match verdict {
@@ -138,7 +120,7 @@ impl Registry {
             };
             // Without this, `encode` would copy the object.
             new.iter_mut().filter_map(|new| new.meta_mut()).for_each(|meta| meta.resource_version.clear());
-            match self.write(kind, key, Some(entry), new.as_deref(), guard.cloned(), ledger_hint.take()).await? {
+            match self.write(kind, key, Some(&entry), new.as_deref(), guard.cloned(), ledger_hint.take()).await? {
                 Outcome::Done { revision } => {
                     let gone = new.is_none();
                     let mut object = new.map_or_else(|| entry.object.clone(), |new| *new);
@@ -158,13 +140,8 @@ impl Registry {
                             guard.revision
                         )));
                     }
-                    let object = object.ok_or(ApiError::NotFound { kind, key: key.to_owned() })?;
-                    base = Some(CurrentState::from_store(CachedObject::decode(
-                        kind,
-                        key,
-                        &object.value,
-                        object.revision,
-                    )?));
+                    let Item { value, revision, .. } = object.ok_or_else(missing)?;
+                    known = Some(Arc::new(CachedObject::decode(kind, key, &value, revision)?));
                     ledger_hint = present.next();
                 }
             }
@@ -177,7 +154,7 @@ impl Registry {
     }
 
     /// Replaces `old` with `new`, or removes it if `new` is `None`. Returns the revision of the write, or `None` if the
-    /// object has changed meanwhile, or an address of a Service was taken.
+    /// object has changed meanwhile.
     pub(crate) async fn replace(&self, old: &CachedObject, new: Option<&Object>) -> Result<Option<i64>, ApiError> {
         let kind = old.object.stored_kind();
         let mut ledger_hint = None;
@@ -188,7 +165,7 @@ impl Registry {
             };
             self.conflicts.increment();
             let is_unchanged = present.next().flatten().is_some_and(|item| item.revision == old.revision);
-            if !is_unchanged || kind == Kind::Service {
+            if !is_unchanged {
                 break;
             }
             // Only the ledger has changed, so the decision on the object still holds.
@@ -197,8 +174,11 @@ impl Registry {
         Ok(None)
     }
 
-    /// Writes a new object. `guard` replaces the check of the namespace; if it fails, the error is [`ApiError::Stale`].
-    pub(crate) async fn insert(
+    /// Writes a new object that the chain has admitted. `guard` replaces the check of the namespace.
+    ///
+    /// # Errors
+    /// [`ApiError::Stale`] if `guard` fails. Also when the name is taken, or the namespace is missing.
+    pub async fn insert(
         &self,
         kind: Kind,
         key: &str,
@@ -280,11 +260,15 @@ impl Registry {
         extra: Option<Guard>,
         ledger_hint: Option<Option<Item>>,
     ) -> Result<Outcome, ApiError> {
-        self.transaction(kind, key, old, new, extra, ledger_hint).await?.run(self).await
+        let mut transaction = self.transaction(kind, key, old, new, extra, ledger_hint).await?;
+        if kind == Kind::Service {
+            AddressChange::between(old, new).add_to(key, &mut transaction.part);
+        }
+        transaction.run(self).await
     }
 
-    /// Prepares the transaction of [`Registry::write`]. The transaction holds the lock on the ledger until it is
-    /// dropped.
+    /// Prepares the transaction of [`Registry::write`], without the addresses of a Service. The transaction holds the
+    /// lock on the ledger until it is dropped.
     pub(super) async fn transaction(
         &self,
         kind: Kind,
@@ -308,9 +292,6 @@ impl Registry {
             let identity = identity.removed(self.now().unix_ms().saturating_mul(1_000));
             identity_guard = Some(unchanged);
             writes.push(Write::Put(keys::node_identity(key), identity.encode_to_vec()));
-        }
-        if kind == Kind::Service {
-            addresses::reserve(key, old.map(|old| &*old.object), new, &mut guards, &mut writes);
         }
         let mut ledger_write = None;
         if let Some((node, change)) = ledger_change(old.map(|old| &*old.object), new)? {
@@ -362,11 +343,8 @@ impl Registry {
 
 /// Decodes the stored ledger of a node.
 pub fn decode_ledger(node: &str, item: &Item) -> Result<Ledger, ApiError> {
-    Ledger::decode(item.value.as_slice()).map_err(|source| ApiError::Corrupt {
-        kind: "ledger",
-        key: node.to_owned(),
-        source,
-    })
+    let corrupt = |source| ApiError::Corrupt { kind: "ledger", key: node.to_owned(), source };
+    Ledger::decode(item.value.as_slice()).map_err(corrupt)
 }
 
 /// Sets the resourceVersion of an object that was written at this revision.
@@ -420,15 +398,9 @@ fn ledger_change(old: Option<&Object>, new: Option<&Object>) -> Result<Option<(S
             _ => None,
         });
     }
-    let node = |object: Option<&Object>| object.and_then(Object::as_node).cloned();
-    Ok(match (node(old), node(new)) {
-        (_, Some(new)) => Some((
-            new.metadata.as_ref().map(|meta| meta.name.clone()).unwrap_or_default(),
-            LedgerChange::NodeChanged(Box::new(new)),
-        )),
-        (Some(old), None) => {
-            Some((old.metadata.as_ref().map(|meta| meta.name.clone()).unwrap_or_default(), LedgerChange::NodeGone))
-        }
+    Ok(match (old.and_then(Object::as_node), new.and_then(Object::as_node)) {
+        (_, Some(new)) => Some((new.name().to_owned(), LedgerChange::NodeChanged(Box::new(new.clone())))),
+        (Some(old), None) => Some((old.name().to_owned(), LedgerChange::NodeGone)),
         (None, None) => None,
     })
 }

@@ -5,7 +5,11 @@ use std::borrow::Cow;
 
 use minipod_apiserver_cache::entry::CachedObject;
 use minipod_apiserver_kinds as kinds;
-use minipod_apiserver_storage::{Guard, error::ApiError, keys};
+use minipod_apiserver_storage::{
+    Guard,
+    error::{ApiError, unless_gone},
+    keys,
+};
 use minipod_decisions::{FOREGROUND, ORPHAN, Propagation};
 use minipod_proto::{
     Kind, Phase, Resource,
@@ -79,10 +83,7 @@ impl Registry {
             let is_the_same = lacks_node && object.meta().uid == pod.object.meta().uid;
             Ok(if is_the_same { give_up(object, Some("its node was deleted"), now) } else { Verdict::Keep })
         };
-        match self.end(Kind::Pod, &pod.key, decide_deletion).await {
-            Ok(_) | Err(ApiError::NotFound { .. }) => Ok(()),
-            Err(error) => Err(error),
-        }
+        unless_gone(self.end(Kind::Pod, &pod.key, decide_deletion).await)
     }
 
     /// As [`Registry::modify_without_admission`], for the deletion of an object. The second argument of `decide` says

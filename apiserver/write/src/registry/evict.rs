@@ -9,7 +9,7 @@
 
 use std::time::Duration;
 
-use minipod_apiserver_cache::{Budgeted, entry::CachedObject};
+use minipod_apiserver_cache::Budgeted;
 use minipod_apiserver_storage::{Guard, Outcome, Write, error::ApiError, keys};
 use minipod_component_base::backoff::Backoff;
 use minipod_proto::{
@@ -23,10 +23,10 @@ use super::{ATTEMPTS, Registry, Verdict, check_preconditions, commit::stamp, del
 /// Reason and message of the condition of an evicted pod.
 pub(crate) const EVICTION_REASON: (&str, &str) = ("EvictionByEvictionAPI", "evicted through the API");
 
-/// The decision on an eviction.
+/// The decision on a disruption.
 #[derive(Debug)]
-struct Plan {
-    /// The write that the eviction makes to the pod.
+struct Disruption {
+    /// The write to the pod.
     verdict: Verdict,
     charge: Charge,
 }
@@ -47,41 +47,13 @@ impl Registry {
     /// [`ApiError::Budget`] if a budget does not allow it, and the errors of a deletion.
     pub(crate) async fn evict(&self, request: EvictRequest, why: (&str, &str)) -> Result<DeleteResponse, ApiError> {
         let key = keys::object_key(Kind::Pod, &request.namespace, &request.pod)?;
-        let mut backoff = Backoff::new(Duration::from_millis(1), Duration::from_millis(50));
-        for attempt in 0..ATTEMPTS {
-            // The cache must have everything that was acknowledged before this call.
-            self.cache.reach(self.storage.revision().await?).await?;
-            let (budgets, pod) = self.cache.budgeted(&request.namespace, &key);
-            let pod = pod.ok_or_else(|| ApiError::NotFound { kind: Kind::Pod, key: key.clone() })?;
-            check_preconditions(&pod.object, &request.uid, &request.resource_version)?;
+        let decide = |pod: &Object, budgets: &[Budgeted]| {
+            check_preconditions(pod, &request.uid, &request.resource_version)?;
             // The cache has caught up with the store, so a node that it does not have does not exist.
-            let lacks_node = self.unknown_node(&pod.object).is_some();
-            let grace = if lacks_node { Some(0) } else { request.grace_period_seconds };
-            let plan = decide(&pod.object, &budgets, grace, self.now())?;
-            let new = match plan.verdict {
-                Verdict::Keep => {
-                    return Ok(DeleteResponse { object: Some(pod.object.clone()), gone: false });
-                }
-                Verdict::Put(object) => Some(*with_disruption_target(object, why, self.now())),
-                Verdict::Remove => None,
-            };
-            if request.dry_run {
-                let gone = new.is_none();
-                return Ok(DeleteResponse { object: Some(new.unwrap_or_else(|| pod.object.clone())), gone });
-            }
-            if let Outcome::Done { revision } = self.write_charged(&pod, new.as_ref(), &plan.charge).await? {
-                let gone = new.is_none();
-                let mut object = new.unwrap_or_else(|| pod.object.clone());
-                stamp(&mut object, revision);
-                return Ok(DeleteResponse { object: Some(object), gone });
-            }
-            self.conflicts.increment();
-            if attempt > 2 {
-                tokio::time::sleep(backoff.next_wait()).await;
-            }
-        }
-        let detail = format!("it or its disruption budgets changed {ATTEMPTS} times meanwhile");
-        Err(ApiError::Stale { kind: Kind::Pod, key, detail })
+            let grace = if self.unknown_node(pod).is_some() { Some(0) } else { request.grace_period_seconds };
+            decide(pod, budgets, grace, why, self.now())
+        };
+        self.write_with_budgets(&request.namespace, &key, request.dry_run, decide).await
     }
 
     /// Writes a change that may make a pod unready, if its disruption budgets allow that now. The changed pod must not
@@ -95,45 +67,58 @@ impl Registry {
         key: &str,
         change: impl Fn(&Object) -> Result<Option<Pod>, ApiError>,
     ) -> Result<(), ApiError> {
+        let decide = |old: &Object, budgets: &[Budgeted]| {
+            let Some(new) = change(old)? else {
+                return Ok(Disruption { verdict: Verdict::Keep, charge: Charge::default() });
+            };
+            let healthy = old.as_pod().filter(|pod| disruption::is_healthy(pod));
+            let charge = healthy.map(|pod| charge(pod, budgets, self.now())).transpose()?.unwrap_or_default();
+            Ok(Disruption { verdict: Verdict::put(new), charge })
+        };
+        self.write_with_budgets(namespace, key, false, decide).await.map(drop)
+    }
+
+    /// Writes or removes a pod in one transaction with its budgets. Decides again if one of them has changed.
+    async fn write_with_budgets(
+        &self,
+        namespace: &str,
+        key: &str,
+        dry_run: bool,
+        decide: impl Fn(&Object, &[Budgeted]) -> Result<Disruption, ApiError>,
+    ) -> Result<DeleteResponse, ApiError> {
+        let budget_key = |key: &str| keys::object(Kind::PodDisruptionBudget, key);
         let mut backoff = Backoff::new(Duration::from_millis(1), Duration::from_millis(50));
-        for _ in 0..ATTEMPTS {
-            self.cache.reach(self.storage.revision().await?).await?;
+        for attempt in 0..ATTEMPTS {
+            self.catch_up().await?;
             let (budgets, old) = self.cache.budgeted(namespace, key);
             let old = old.ok_or_else(|| ApiError::NotFound { kind: Kind::Pod, key: key.to_owned() })?;
-            let Some(mut new) = change(&old.object)? else { return Ok(()) };
-            new.meta_mut().resource_version.clear();
-            let healthy = old.object.as_pod().filter(|pod| disruption::is_healthy(pod));
-            let charge = healthy.map(|pod| charge(pod, &budgets, self.now())).transpose()?.unwrap_or_default();
-            if let Outcome::Done { .. } = self.write_charged(&old, Some(&new.into()), &charge).await? {
-                return Ok(());
+            let Disruption { verdict, charge } = decide(&old.object, &budgets)?;
+            let (gone, writes) = (matches!(verdict, Verdict::Remove), !dry_run && !matches!(verdict, Verdict::Keep));
+            let mut pod = if let Verdict::Put(new) = verdict { *new } else { Object::clone(&old.object) };
+            if !writes {
+                return Ok(DeleteResponse { object: Some(pod), gone });
+            }
+            let mut transaction =
+                self.transaction(Kind::Pod, key, Some(&old), (!gone).then_some(&pod), None, None).await?;
+            for (key, revision) in &charge.budget_revisions {
+                transaction.part.guards.push(Guard::new(budget_key(key), *revision));
+            }
+            for (key, object) in &charge.budget_updates {
+                transaction.part.writes.push(Write::Put(budget_key(key), object.encode_inner()));
+            }
+            if let Outcome::Done { revision } = transaction.run(self).await? {
+                stamp(&mut pod, revision);
+                return Ok(DeleteResponse { object: Some(pod), gone });
             }
             self.conflicts.increment();
-            tokio::time::sleep(backoff.next_wait()).await;
+            if attempt > 2 {
+                tokio::time::sleep(backoff.next_wait()).await;
+            }
         }
         let detail = format!("it or its disruption budgets changed {ATTEMPTS} times meanwhile");
         Err(ApiError::Stale { kind: Kind::Pod, key: key.to_owned(), detail })
     }
 
-    /// Writes or removes a pod, in one transaction with its budgets.
-    async fn write_charged(
-        &self,
-        old: &CachedObject,
-        new: Option<&Object>,
-        charge: &Charge,
-    ) -> Result<Outcome, ApiError> {
-        let budget = |key: &str| keys::object(Kind::PodDisruptionBudget, key);
-        let mut transaction = self.transaction(Kind::Pod, &old.key, Some(old), new, None, None).await?;
-        for (key, revision) in &charge.budget_revisions {
-            transaction.part.guards.push(Guard::new(budget(key), *revision));
-        }
-        for (key, object) in &charge.budget_updates {
-            transaction.part.writes.push(Write::Put(budget(key), object.encode_inner()));
-        }
-        transaction.run(self).await
-    }
-}
-
-impl Registry {
     /// Deletes a pod, with its own grace period, to free resources for a pod with a higher priority. `message` names
     /// the preempting pod. Returns `false` if the pod is gone, is already being deleted, or has a different uid.
     ///
@@ -143,16 +128,14 @@ impl Registry {
         let key = keys::object_key(Kind::Pod, namespace, pod)?;
         let now = self.now();
         let mut ended = false;
-        let written = self
-            .end(Kind::Pod, &key, |object, lacks_node| {
-                ended = false;
-                if object.meta().uid != uid || object.meta().deletion_timestamp.is_some() {
-                    return Ok(Verdict::Keep);
-                }
-                ended = true;
-                delete_with_reason(object, lacks_node, ("PreemptionByScheduler", message), now)
-            })
-            .await;
+        let decide = |object: &Object, lacks_node: bool| {
+            ended = object.meta().uid == uid && object.meta().deletion_timestamp.is_none();
+            if !ended {
+                return Ok(Verdict::Keep);
+            }
+            delete_with_reason(object, lacks_node.then_some(0), ("PreemptionByScheduler", message), now)
+        };
+        let written = self.end(Kind::Pod, &key, decide).await;
         match written {
             Ok(_) => Ok(ended),
             Err(ApiError::NotFound { .. }) => Ok(false),
@@ -192,37 +175,33 @@ impl Registry {
     }
 }
 
-/// Decides on the deletion of a pod with its own grace period, or with none if `lacks_node`. A pod that is marked gets
-/// the condition `DisruptionTarget`, with `why` as its reason and message.
+/// As [`delete::decide`], for a pod. A pod that is marked gets the condition `DisruptionTarget`, with `why` as its
+/// reason and message.
 pub(super) fn delete_with_reason(
-    object: &Object,
-    lacks_node: bool,
+    pod: &Object,
+    grace: Option<i64>,
     why: (&str, &str),
     now: Time,
 ) -> Result<Verdict, ApiError> {
-    Ok(match delete::decide(object, lacks_node.then_some(0), now)? {
-        Verdict::Put(marked) => Verdict::Put(with_disruption_target(marked, why, now)),
-        other => other,
-    })
-}
-
-/// Sets the condition DisruptionTarget, with `why` as its reason and message.
-fn with_disruption_target(mut object: Box<Object>, why: (&str, &str), now: Time) -> Box<Object> {
-    if let Some(pod) = object.as_pod_mut() {
+    let mut verdict = delete::decide(pod, grace, now)?;
+    if let Verdict::Put(marked) = &mut verdict
+        && let Some(pod) = marked.as_pod_mut()
+    {
         pod.status_mut().set_condition(disruption::DISRUPTION_TARGET, "True", why.0, why.1, now);
     }
-    object
+    Ok(verdict)
 }
 
 /// Decides on an eviction. `budgets` are those of the pod's namespace.
-fn decide(object: &Object, budgets: &[Budgeted], grace: Option<i64>, now: Time) -> Result<Plan, ApiError> {
+fn decide(
+    object: &Object,
+    budgets: &[Budgeted],
+    grace: Option<i64>,
+    why: (&str, &str),
+    now: Time,
+) -> Result<Disruption, ApiError> {
     let Some(pod) = object.as_pod() else { return Err(ApiError::Invalid("only a pod can be evicted".into())) };
-    let charge = charge(pod, budgets, now)?;
-    let verdict = match delete::decide(object, grace, now)? {
-        Verdict::Put(marked) => Verdict::Put(with_disruption_target(marked, EVICTION_REASON, now)),
-        other => other,
-    };
-    Ok(Plan { verdict, charge })
+    Ok(Disruption { charge: charge(pod, budgets, now)?, verdict: delete_with_reason(object, grace, why, now)? })
 }
 
 /// Asks the budgets of a pod's namespace for one disruption.
@@ -341,7 +320,7 @@ mod tests {
                 (Arc::clone(budget), Counted::of(all))
             };
             let budgets: Vec<Budgeted> = budgets.iter().map(counted).collect();
-            let shown = decide(&pod, &budgets, None, now).map(|plan| {
+            let shown = decide(&pod, &budgets, None, EVICTION_REASON, now).map(|plan| {
                 let budget_revisions: Vec<String> =
                     plan.charge.budget_revisions.iter().map(|(key, at)| format!("{key}@{at}")).collect();
                 let allowed = |object: &Object| {

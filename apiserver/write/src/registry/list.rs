@@ -37,8 +37,7 @@ impl Registry {
             return self.later_page(kind, filter, &token, page).await;
         }
         if !request.allow_stale {
-            let now = self.storage.revision().await?;
-            self.cache.reach(now).await?;
+            self.catch_up().await?;
         } else if self.cache.revision() == 0 {
             self.cache.reach(1).await?;
         }
@@ -113,8 +112,7 @@ impl Registry {
             return Err(error);
         }
         if revision == 0 {
-            let now = self.storage.revision().await?;
-            self.cache.reach(now).await?;
+            self.catch_up().await?;
         } else {
             // Wait until the cache has loaded the store for the first time. Before that, it would refuse a watch that
             // it can serve a moment later.

@@ -46,7 +46,7 @@ impl Registry {
         message: &str,
         node: Guard,
     ) -> Result<Verdict, ApiError> {
-        let verdict = evict::delete_with_reason(&entry.object, false, ("DeletionByTaintManager", message), self.now())?;
+        let verdict = evict::delete_with_reason(&entry.object, None, ("DeletionByTaintManager", message), self.now())?;
         self.attempt(entry, verdict, &[node]).await
     }
 
@@ -67,7 +67,8 @@ impl Registry {
 
 /// Whether a pod was evicted so that its data can move, and no controller would make it again.
 pub fn returns_after_eviction(pod: &Pod) -> bool {
-    let is_for_data = pod.condition(DISRUPTION_TARGET).is_some_and(|it| it.reason == claim_data::EVICTION_REASON);
+    let is_for_data =
+        pod.condition(DISRUPTION_TARGET).is_some_and(|condition| condition.reason == claim_data::EVICTION_REASON);
     is_for_data && pod.meta().controller().is_none()
 }
 

@@ -95,7 +95,7 @@ pub struct Stored {
 
 impl Stored {
     /// An object that was written at this revision; 0 for a dry run.
-    pub(crate) fn new(kind: Kind, key: String, object: &Object, revision: i64) -> Result<Stored, ApiError> {
+    pub fn new(kind: Kind, key: String, object: &Object, revision: i64) -> Result<Stored, ApiError> {
         let value = encode(kind, &key, object)?;
         Ok(Stored { kind, key, uid: object.meta().uid.clone(), value, revision })
     }
@@ -135,8 +135,6 @@ pub struct Registry {
     storage_index: storage_index::FollowedIndex,
     /// Joins writes into transactions.
     write_batcher: Arc<write_batcher::WriteBatcher>,
-    /// The wall clock, for times that users read.
-    clock: fn() -> Time,
     /// The cluster's settings.
     pub settings: SettingsSlot,
     /// See [`crate::admission::service_links::mark_old_namespaces`].
@@ -147,31 +145,23 @@ pub struct Registry {
 impl Registry {
     /// A registry over a store and its cache.
     pub fn new(storage: Storage, cache: Arc<Cache>, metrics: &Metrics) -> Registry {
-        let conflicts =
-            metrics.counter("minipod_write_conflicts_total", &[], "Writes repeated because the object had changed.");
-        let clock = || Time::from(minipod_clock::now());
-        let write_batcher = write_batcher::WriteBatcher::new(storage.clone(), metrics);
-        let write_locks = WriteLocks::default();
-        let space = Arc::default();
-        let settings = SettingsSlot::default();
-        let old_namespaces_marked = tokio::sync::OnceCell::new();
+        let help = "Writes repeated because the object had changed.";
         Registry {
             storage_index: storage_index::FollowedIndex::new(&cache),
+            conflicts: metrics.counter("minipod_write_conflicts_total", &[], help),
+            write_batcher: write_batcher::WriteBatcher::new(storage.clone(), metrics),
             storage,
             cache,
-            write_locks,
-            space,
-            write_batcher,
-            clock,
-            settings,
-            old_namespaces_marked,
-            conflicts,
+            write_locks: WriteLocks::default(),
+            space: Arc::default(),
+            settings: SettingsSlot::default(),
+            old_namespaces_marked: tokio::sync::OnceCell::new(),
         }
     }
 
     /// The wall clock.
     pub fn now(&self) -> Time {
-        (self.clock)()
+        minipod_clock::now().into()
     }
 
     /// Writes `part` in one transaction together with other pending writes. Each part succeeds or fails independently
@@ -198,6 +188,14 @@ impl Registry {
     /// Waits until the cache has all that was written before the call.
     pub async fn catch_up(&self) -> Result<(), ApiError> {
         self.cache.reach(self.storage.revision().await?).await
+    }
+
+    /// An object from the cache, or else from the store: another API server may have created it a moment ago.
+    pub(crate) async fn cached_or_stored(&self, kind: Kind, key: &str) -> Result<Option<Arc<CachedObject>>, ApiError> {
+        match self.cache.get(kind, key) {
+            None => Ok(Box::pin(self.read(kind, key)).await?.map(Arc::new)),
+            cached => Ok(cached),
+        }
     }
 
     /// Reads an object from the store.

@@ -99,7 +99,7 @@ fn deferred(old: &Pod, mut new: Pod, reason: &str, message: &str, now: Time) -> 
     let status = new.status_mut();
     resize::hold_allocated(status, old);
     status.set_condition(resize::PENDING, "True", reason, message, now);
-    if let Some(condition) = status.conditions.iter_mut().find(|one| one.r#type == resize::PENDING) {
+    if let Some(condition) = status.conditions.iter_mut().find(|condition| condition.r#type == resize::PENDING) {
         condition.observed_generation = generation;
     }
     new

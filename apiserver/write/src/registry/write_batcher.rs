@@ -18,10 +18,6 @@ use minipod_apiserver_storage::{Outcome, Part, Storage, StoreError, Write};
 use minipod_component_base::metrics::{Counter, Registry as Metrics};
 use tokio::sync::oneshot;
 
-/// Maximum number of transactions under way. Writes that arrive while the store syncs all go into the next transaction,
-/// and share its fixed cost. A client that writes alone never waits.
-const IN_FLIGHT: usize = 1;
-
 /// Maximum number of bytes of keys and values in one transaction: half of etcd's limit for a request. The other half is
 /// for the encoding around them. A larger write goes alone.
 const LIMIT_BYTES: usize = 768 * 1024;
@@ -45,7 +41,9 @@ pub struct WriteBatcher {
 #[derive(Default)]
 struct Queue {
     waiting: VecDeque<Waiting>,
-    running: usize,
+    /// Whether a task sends transactions. There is only one, so all writes that arrive while the store syncs go into
+    /// the next transaction, and share its fixed cost.
+    is_running: bool,
 }
 
 struct Waiting {
@@ -78,9 +76,7 @@ impl WriteBatcher {
         let free = {
             let mut queue = self.queue();
             queue.waiting.push_back(Waiting { part, since: Instant::now(), answer });
-            let free = queue.running < IN_FLIGHT;
-            queue.running += usize::from(free);
-            free
+            !std::mem::replace(&mut queue.is_running, true)
         };
         if free {
             // A task of its own, so that the writes of others go on when this caller is dropped.
@@ -113,11 +109,11 @@ impl WriteBatcher {
         queue.waiting.retain(|waiting| !waiting.answer.is_closed());
         while let Some(late) = queue.waiting.pop_front_if(|oldest| now.duration_since(oldest.since) > QUEUE_TIMEOUT) {
             let detail = format!("the writes before it took longer than {} s", QUEUE_TIMEOUT.as_secs());
-            late.reply(Err(StoreError::Unavailable { operation: "write", detail }));
+            drop(late.answer.send(Err(StoreError::Unavailable { operation: "write", detail })));
         }
         let chosen = plan(queue.waiting.iter().map(|waiting| &waiting.part), self.storage.max_ops());
         if chosen.is_empty() {
-            queue.running -= 1;
+            queue.is_running = false;
             return None;
         }
         let seen = chosen.last().map_or(0, |last| last + 1);
@@ -156,13 +152,6 @@ impl WriteBatcher {
             self.transactions.increment();
             drop(answer.send(self.storage.txn(part.guards, part.writes).await));
         }
-    }
-}
-
-impl Waiting {
-    fn reply(self, outcome: Result<Outcome, StoreError>) {
-        // This fails if the caller is gone, which is no problem.
-        let _ = self.answer.send(outcome);
     }
 }
 
