@@ -21,3 +21,11 @@ pub fn file_error(operation: &'static str, path: &Path) -> impl FnOnce(io::Error
     let path = path.to_owned();
     move |source| FileError { operation, path, source }
 }
+
+/// Counts it as a success if the file or the entry does not exist.
+///
+/// # Errors
+/// Any other error of `result`.
+pub fn ignore_absence(result: io::Result<()>) -> io::Result<()> {
+    result.or_else(|error| if error.kind() == io::ErrorKind::NotFound { Ok(()) } else { Err(error) })
+}

@@ -17,4 +17,4 @@ pub mod mountinfo;
 pub mod remove;
 pub mod replace;
 
-pub use error::{FileError, file_error};
+pub use error::{FileError, file_error, ignore_absence};

@@ -17,11 +17,19 @@ use nix::mount::{MntFlags, umount2};
 use nix::sys::stat::Mode;
 use nix::unistd::{UnlinkatFlags, unlinkat};
 
-use crate::lookup::open_within;
+use crate::{FileError, file_error, ignore_absence, lookup::open_within};
 
 /// Maximum depth of the recursion, because each level takes a descriptor and a stack frame. A deeper directory is
 /// renamed into the top directory, and removed from there.
 const MAX_DEPTH: usize = 32;
+
+/// Removes a file, if it exists.
+///
+/// # Errors
+/// When the file stays.
+pub fn file(path: &Path) -> Result<(), FileError> {
+    ignore_absence(std::fs::remove_file(path)).map_err(file_error("remove", path))
+}
 
 /// Removes a directory with everything in it. Does not follow symbolic links, and does not enter mounted file systems.
 ///

@@ -3,8 +3,8 @@
 use std::io;
 use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
 
-use nix::errno::Errno;
-use nix::fcntl::{OFlag, OpenHow, ResolveFlag, open, openat2};
+use minipod_fs::lookup::open_within;
+use nix::fcntl::{OFlag, OpenHow, ResolveFlag, open};
 use nix::sys::stat::Mode;
 use nix::sys::statfs::fstatfs;
 
@@ -41,7 +41,7 @@ impl PathRoot {
         let Self::Container(root) = self else { return Ok(open(path, flags, Mode::empty())?) };
         let how =
             OpenHow::new().flags(flags).resolve(ResolveFlag::RESOLVE_IN_ROOT | ResolveFlag::RESOLVE_NO_MAGICLINKS);
-        with_retries(|| openat2(root, path, how))
+        Ok(open_within(root, path, how)?)
     }
 }
 
@@ -52,19 +52,7 @@ pub(crate) fn open_below(dir: BorrowedFd<'_>, path: &[u8], flags: OFlag) -> io::
         .flags(flags | OFlag::O_NOFOLLOW | OFlag::O_CLOEXEC)
         .resolve(ResolveFlag::RESOLVE_BENEATH | ResolveFlag::RESOLVE_NO_SYMLINKS | ResolveFlag::RESOLVE_NO_MAGICLINKS);
     let path = if path.is_empty() { b"." } else { path };
-    with_retries(|| openat2(dir, path, how))
-}
-
-/// openat2 fails with EAGAIN if a name in the path changes during the lookup. Then this function tries again. The
-/// number of tries is limited, because a container may rename files all the time.
-fn with_retries(mut open: impl FnMut() -> nix::Result<OwnedFd>) -> io::Result<OwnedFd> {
-    let mut tries = 0;
-    loop {
-        match open() {
-            Err(Errno::EAGAIN | Errno::EINTR) if tries < 1000 => tries += 1,
-            result => return Ok(result?),
-        }
-    }
+    Ok(open_within(dir, path, how)?)
 }
 
 /// Whether a file is on one of the [`KERNEL_FILE_SYSTEMS`].

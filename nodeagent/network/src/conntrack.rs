@@ -107,11 +107,8 @@ fn delete_where(stale_tuple: impl Fn(&[u8]) -> Option<&[u8]>) -> io::Result<()> 
     receive(&socket, |body| stale.extend(stale_tuple(body).map(<[u8]>::to_vec)))?;
     for tuple in stale {
         socket.send(&message(DELETE, NLM_F_ACK, &tuple), 0)?;
-        match receive(&socket, |_| {}) {
-            // The entry has expired in the meantime.
-            Err(error) if error.kind() == io::ErrorKind::NotFound => {}
-            other => other?,
-        }
+        // The entry may have expired in the meantime.
+        minipod_fs::ignore_absence(receive(&socket, |_| {}))?;
     }
     Ok(())
 }

@@ -12,7 +12,7 @@ use std::io::{ErrorKind, Write};
 use std::net::Ipv4Addr;
 use std::path::{Path, PathBuf};
 
-use minipod_fs::file_error;
+use minipod_fs::{file_error, remove};
 
 use super::{Cidr, NetError};
 
@@ -88,7 +88,7 @@ impl Ipam {
     /// Frees the pod's address, if it has one.
     pub(super) fn release(&mut self, uid: &str) -> Result<(), NetError> {
         let Some(ip) = self.get(uid) else { return Ok(()) };
-        remove(&self.dir.join(ip.to_string()))?;
+        remove::file(&self.dir.join(ip.to_string()))?;
         self.by_uid.remove(uid);
         self.in_use.remove(&ip);
         Ok(())
@@ -112,7 +112,7 @@ impl Ipam {
             Err(error) if error.kind() == ErrorKind::AlreadyExists => false,
             Err(error) => return Err(file_error("create", &file)(error).into()),
         };
-        remove(draft)?;
+        remove::file(draft)?;
         self.in_use.insert(ip);
         if linked {
             self.by_uid.insert(uid.to_owned(), ip);
@@ -130,7 +130,7 @@ impl Ipam {
             let uid = fs::read_to_string(&path).unwrap_or_default();
             let Some(number) = number.filter(|_| check_uid(&uid).is_ok() && !self.by_uid.contains_key(&uid)) else {
                 tracing::warn!(path = %path.display(), "remove a broken entry of the address book");
-                remove(&path)?;
+                remove::file(&path)?;
                 continue;
             };
             let ip = self.cidr.pod_address(number);
@@ -149,14 +149,6 @@ pub(super) fn check_uid(uid: &str) -> Result<(), NetError> {
     let plain = |b: u8| b.is_ascii_alphanumeric() || matches!(b, b'-' | b'_' | b'.');
     let good = !uid.is_empty() && uid.len() <= MAX_UID_BYTES && uid.bytes().all(plain);
     good.then_some(()).ok_or_else(|| NetError::BadUid(uid.to_owned()))
-}
-
-/// Removes a file. It is no error if there is none.
-pub(super) fn remove(path: &Path) -> Result<(), NetError> {
-    match fs::remove_file(path) {
-        Err(error) if error.kind() != ErrorKind::NotFound => Err(file_error("remove", path)(error).into()),
-        _ => Ok(()),
-    }
 }
 
 #[cfg(test)]

@@ -7,9 +7,9 @@ use std::fs;
 use std::net::Ipv4Addr;
 use std::path::{Path, PathBuf};
 
-use minipod_fs::file_error;
+use minipod_fs::{file_error, remove};
 
-use super::ipam::{check_uid, remove};
+use super::ipam::check_uid;
 use super::{NetError, conntrack};
 
 /// A transport protocol with ports.
@@ -112,7 +112,7 @@ impl PortForwards {
                 }
                 _ => {
                     tracing::warn!(path = %path.display(), "remove a broken entry of the book of ports");
-                    remove(&path)?;
+                    remove::file(&path)?;
                 }
             }
         }
@@ -136,7 +136,7 @@ impl PortForwards {
         }
         let path = self.dir.join(uid);
         if forwards.is_empty() {
-            remove(&path)?;
+            remove::file(&path)?;
             self.by_uid.remove(uid);
             return Ok(true);
         }

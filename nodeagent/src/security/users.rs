@@ -9,13 +9,12 @@
 use std::collections::{BTreeMap, HashSet};
 use std::fmt;
 use std::fs;
-use std::io::ErrorKind;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::str::FromStr;
 
 use minipod_podshim::protocol::IdRange;
 
-use minipod_fs::{FileError, file_error};
+use minipod_fs::{FileError, file_error, remove};
 
 /// Number of ids that each pod gets, as in Kubernetes: the ids that fit into 16 bits.
 pub const IDS_PER_POD: u32 = 65_536;
@@ -132,7 +131,7 @@ impl UserRanges {
             let known = |uid: &String| ranges.owners.values().any(|other| other == uid);
             let Some(first) = first.filter(|_| !uid.is_empty() && !known(&uid)) else {
                 tracing::warn!(path = %path.display(), "remove a broken entry of the book of user ids");
-                remove(&path)?;
+                remove::file(&path)?;
                 continue;
             };
             ranges.owners.insert(first, uid);
@@ -164,7 +163,7 @@ impl UserRanges {
         fs::write(&draft, uid).map_err(file_error("write", &draft))?;
         // This fails if the file exists. Only a second agent with the same directory could have created it.
         fs::hard_link(&draft, &range_file).map_err(file_error("create", &range_file))?;
-        remove(&draft)?;
+        remove::file(&draft)?;
         self.owners.insert(first, uid.to_owned());
         self.cursor = (first - self.span.first) / IDS_PER_POD + 1;
         Ok(IdRange { first, count: IDS_PER_POD })
@@ -176,7 +175,7 @@ impl UserRanges {
     /// When a file cannot be removed.
     pub fn release(&mut self, uid: &str) -> Result<(), UsersError> {
         let Some(IdRange { first, .. }) = self.get(uid) else { return Ok(()) };
-        remove(&self.dir.join(first.to_string()))?;
+        remove::file(&self.dir.join(first.to_string()))?;
         self.owners.remove(&first);
         Ok(())
     }
@@ -189,13 +188,6 @@ impl UserRanges {
         let stale: Vec<String> = self.owners.values().filter(|uid| !live.contains(*uid)).cloned().collect();
         stale.iter().try_for_each(|uid| self.release(uid))?;
         Ok(stale)
-    }
-}
-
-fn remove(path: &Path) -> Result<(), FileError> {
-    match fs::remove_file(path) {
-        Err(error) if error.kind() != ErrorKind::NotFound => Err(file_error("remove", path)(error)),
-        _ => Ok(()),
     }
 }
 

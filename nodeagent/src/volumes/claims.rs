@@ -31,7 +31,7 @@ use crate::api::sources::{CLAIM_DISK_BYTES, CLAIM_HAD_DIRECTORY, CLAIM_HELD, CLA
 use crate::manifest::Uid;
 use crate::paths::Paths;
 use crate::pod_facts::PodFacts;
-use minipod_fs::{FileError, file_error};
+use minipod_fs::{FileError, file_error, ignore_absence};
 
 /// Prefixes of directories that the agent is creating (`DRAFT`) or removing (`GONE`). No namespace begins with a dot,
 /// so these names differ from those of claims.
@@ -176,10 +176,7 @@ pub(crate) fn replace_link(link: &Path, dir: &Path) -> Result<(), FileError> {
         std::fs::create_dir_all(parent).map_err(file_error("create", parent))?;
     }
     // An old link points elsewhere if the data directory was moved.
-    match std::fs::remove_file(link) {
-        Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(file_error("replace", link)(error)),
-        _ => {}
-    }
+    ignore_absence(std::fs::remove_file(link)).map_err(file_error("replace", link))?;
     symlink(dir, link).map_err(file_error("link", link))
 }
 

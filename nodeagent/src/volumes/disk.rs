@@ -17,7 +17,7 @@ use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
 use minipod_fs::replace::sync_parent;
-use minipod_fs::{FileError, file_error};
+use minipod_fs::{FileError, file_error, ignore_absence};
 use minipod_proto::claim_work::disk_file_bytes;
 use nix::mount::{MntFlags, umount2};
 
@@ -226,10 +226,7 @@ impl Disk {
     /// When a file operation fails.
     pub fn delete(&self) -> Result<(), FileError> {
         self.unmount()?;
-        match std::fs::remove_file(self.file()) {
-            Err(error) if error.kind() != io::ErrorKind::NotFound => Err(file_error("delete", &self.file())(error)),
-            _ => Ok(()),
-        }
+        ignore_absence(std::fs::remove_file(self.file())).map_err(file_error("delete", &self.file()))
     }
 
     /// Creates an empty subvolume, unless it exists. Returns its path.

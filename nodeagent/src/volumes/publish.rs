@@ -6,6 +6,8 @@ use std::io::{self, Write as _};
 use std::os::unix::fs::{OpenOptionsExt, PermissionsExt, chown, symlink};
 use std::path::Path;
 
+use minipod_fs::ignore_absence;
+
 use super::pinned;
 
 /// Name of the symbolic link to the directory with the present files. The names that containers see are symbolic links
@@ -58,7 +60,7 @@ pub fn publish(dir: &Path, files: &Files, owner: Owner) -> io::Result<bool> {
     let fresh_name = fresh.file_name().map(std::ffi::OsStr::to_owned).unwrap_or_default();
     let written = write_all(&fresh, files, owner).and_then(|()| {
         let draft = dir.join(DATA_DRAFT);
-        remove_if_there(&draft)?;
+        ignore_absence(std::fs::remove_file(&draft))?;
         symlink(&fresh_name, &draft)?;
         std::fs::rename(&draft, &data)
     });
@@ -95,13 +97,6 @@ pub fn make_mount_point(dir: &Path, path: &Path, is_dir: bool) -> io::Result<()>
 #[must_use]
 pub fn is_published(dir: &Path) -> bool {
     dir.join(DATA).is_symlink()
-}
-
-fn remove_if_there(path: &Path) -> io::Result<()> {
-    match std::fs::remove_file(path) {
-        Err(error) if error.kind() != io::ErrorKind::NotFound => Err(error),
-        _ => Ok(()),
-    }
 }
 
 fn fresh_dir(dir: &Path) -> io::Result<std::path::PathBuf> {

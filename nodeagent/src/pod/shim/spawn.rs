@@ -99,10 +99,7 @@ fn arguments_of(launch: &Launch) -> Vec<String> {
 }
 
 fn listen_at(path: &Path) -> Result<OwnedFd, FileError> {
-    match std::fs::remove_file(path) {
-        Err(error) if error.kind() != std::io::ErrorKind::NotFound => return Err(file_error("remove", path)(error)),
-        _ => {}
-    }
+    minipod_fs::remove::file(path)?;
     let bind_and_listen = || {
         let fd = socket(AddressFamily::Unix, SockType::Stream, SockFlag::SOCK_CLOEXEC | SockFlag::SOCK_NONBLOCK, None)?;
         bind(fd.as_raw_fd(), &UnixAddr::new(path)?)?;
