@@ -94,11 +94,6 @@ pub fn without_final_slash(path: &str) -> &str {
 #[must_use]
 pub fn version() -> serde_json::Value {
     let commit = version::full().split_once('+').map_or("unknown", |(_, commit)| commit);
-    let architecture = match std::env::consts::ARCH {
-        "x86_64" => "amd64",
-        "aarch64" => "arm64",
-        other => other,
-    };
     json!({
         "major": "1",
         "minor": MINOR.to_string(),
@@ -109,7 +104,7 @@ pub fn version() -> serde_json::Value {
         "buildDate": "1970-01-01T00:00:00Z",
         "goVersion": "none",
         "compiler": "rustc",
-        "platform": format!("linux/{architecture}"),
+        "platform": format!("linux/{}", version::architecture()),
     })
 }
 

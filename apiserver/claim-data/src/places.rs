@@ -5,9 +5,10 @@
 
 use std::{
     collections::{BTreeMap, HashMap},
-    sync::{Arc, Mutex, MutexGuard, PoisonError},
+    sync::{Arc, Mutex},
 };
 
+use minipod_component_base::lock;
 use tokio::sync::oneshot;
 
 use crate::decide::agenda::Action;
@@ -64,17 +65,13 @@ impl Places {
 
     fn enqueue(&self, action: Action, namespace: &str) -> (Place, oneshot::Receiver<()>) {
         let (sender, granted) = oneshot::channel();
-        let mut all = self.lock();
+        let mut all = lock(&self.0);
         let places = all.entry(action).or_default();
         places.last_ticket += 1;
         let ticket = places.last_ticket;
         places.namespaces.entry(namespace.to_owned()).or_default().waiting.insert(ticket, sender);
         places.grant(share_of(action));
         (Place { places: self.clone(), action, namespace: namespace.to_owned(), ticket }, granted)
-    }
-
-    fn lock(&self) -> MutexGuard<'_, HashMap<Action, PlacesOfAction>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
@@ -102,7 +99,7 @@ impl PlacesOfAction {
 
 impl Drop for Place {
     fn drop(&mut self) {
-        let mut all = self.places.lock();
+        let mut all = lock(&self.places.0);
         let places = all.entry(self.action).or_default();
         let Some(jobs) = places.namespaces.get_mut(&self.namespace) else { return };
         if jobs.waiting.remove(&self.ticket).is_none() {

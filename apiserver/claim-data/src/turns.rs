@@ -2,9 +2,10 @@
 
 use std::{
     collections::{BTreeMap, HashSet},
-    sync::{Arc, Mutex, MutexGuard, PoisonError},
+    sync::{Arc, Mutex},
 };
 
+use minipod_component_base::lock;
 use tokio::sync::oneshot;
 
 /// The names that jobs have or wait for.
@@ -45,12 +46,12 @@ impl Turns {
 
     /// Whether a job has this name.
     pub fn is_taken(&self, name: &str) -> bool {
-        self.lock().taken.contains(name)
+        lock(&self.0).taken.contains(name)
     }
 
     /// Returns a receiver if the job has to wait.
     fn enqueue(&self, names: Vec<String>) -> (Turn, Option<oneshot::Receiver<()>>) {
-        let mut table = self.lock();
+        let mut table = lock(&self.0);
         table.last_ticket += 1;
         let turn = Turn { turns: self.clone(), names, ticket: table.last_ticket };
         if take_if_free(&mut table.taken, &turn.names) {
@@ -59,10 +60,6 @@ impl Turns {
         let (sender, granted) = oneshot::channel();
         table.waiting.insert(turn.ticket, (turn.names.clone(), sender));
         (turn, Some(granted))
-    }
-
-    fn lock(&self) -> MutexGuard<'_, TurnTable> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
@@ -76,7 +73,7 @@ fn take_if_free(taken: &mut HashSet<String>, names: &[String]) -> bool {
 
 impl Drop for Turn {
     fn drop(&mut self) {
-        let mut table = self.turns.lock();
+        let mut table = lock(&self.turns.0);
         let TurnTable { taken, waiting, .. } = &mut *table;
         if waiting.remove(&self.ticket).is_some() {
             return;

@@ -4,7 +4,7 @@
 //! (`memory`), the machine's clocks (`clock`), panics (`panics`), the texts of errors (`report`), byte streams for
 //! blocking code (`blocking_pipe`), the traits of gRPC services (`grpc`), and the program's version (`version`).
 //! `data_mark` lets a daemon wait for a missing disk. `exposition` prints Prometheus' text format.
-//! `unverified_tls` connects to pods whose certificates nobody can check.
+//! `unverified_tls` connects to pods whose certificates nobody can check. [`lock`] ignores a mutex's poison.
 #![deny(unsafe_code)]
 
 pub mod backoff;
@@ -19,6 +19,7 @@ pub mod log_line;
 #[allow(unsafe_code, reason = "an allocator is unsafe code")]
 pub mod memory;
 pub mod metrics;
+mod mutex;
 pub mod open_file_limit;
 pub mod panics;
 pub mod report;
@@ -28,3 +29,5 @@ pub mod trace;
 pub mod unverified_tls;
 pub mod version;
 pub mod window;
+
+pub use mutex::lock;

@@ -21,3 +21,13 @@ pub fn set_commit(commit: &str) {
 pub fn full() -> &'static str {
     WITH_COMMIT.get().map_or(VERSION, String::as_str)
 }
+
+/// The architecture of this build, by the name that Go and OCI images use.
+#[must_use]
+pub fn architecture() -> &'static str {
+    match std::env::consts::ARCH {
+        "x86_64" => "amd64",
+        "aarch64" => "arm64",
+        other => other,
+    }
+}

@@ -11,7 +11,9 @@ use std::io;
 use std::os::unix::fs::PermissionsExt as _;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex};
+
+use minipod_component_base::lock;
 
 use super::error::io_error;
 use super::{Digest, ImageError};
@@ -70,7 +72,7 @@ impl Layers {
     /// Protects the layer from removal until `unpin` has been called for it as often as `pin`. The layer need not
     /// exist yet. Returns the lock for unpacking it.
     pub(super) fn pin(&self, diff: &Digest) -> Arc<UnpackLock> {
-        let mut pins = self.pins();
+        let mut pins = lock(&self.pins);
         let pin = pins.entry(diff.clone()).or_default();
         pin.count += 1;
         pin.unpack_lock.clone()
@@ -78,7 +80,7 @@ impl Layers {
 
     /// Removes one pin from each of the layers.
     pub(super) fn unpin(&self, layers: &[Digest]) {
-        let mut pins = self.pins();
+        let mut pins = lock(&self.pins);
         for layer in layers {
             if let Some(pin) = pins.get_mut(layer) {
                 pin.count -= 1;
@@ -93,7 +95,7 @@ impl Layers {
     pub(super) fn move_in(&self, from: &Path, diff: &Digest) -> Result<(), ImageError> {
         let layer_dir = self.layer_dir(diff);
         // Take the lock before the rename, so that a load which finds the layer also finds it in `unflushed`.
-        let mut unflushed = self.unflushed();
+        let mut unflushed = lock(&self.unflushed);
         match std::fs::rename(from, &layer_dir) {
             // Another load has already moved in the same layer.
             Err(_) if layer_dir.is_dir() => {}
@@ -114,7 +116,7 @@ impl Layers {
         }
         let open = File::open(&self.dir).map_err(io_error("open", &self.dir))?;
         nix::unistd::syncfs(&open).map_err(|errno| io_error("flush", &self.dir)(errno.into()))?;
-        let mut unflushed = self.unflushed();
+        let mut unflushed = lock(&self.unflushed);
         for layer in layers {
             unflushed.remove(layer);
         }
@@ -122,7 +124,7 @@ impl Layers {
     }
 
     fn has_unflushed(&self, layers: &[Digest]) -> bool {
-        let unflushed = self.unflushed();
+        let unflushed = lock(&self.unflushed);
         layers.iter().any(|layer| unflushed.contains(layer))
     }
 
@@ -134,7 +136,7 @@ impl Layers {
         layers_of_images: impl FnOnce() -> HashSet<Digest>,
         to: &Path,
     ) -> Result<Removed, ImageError> {
-        let pins = self.pins();
+        let pins = lock(&self.pins);
         // `pins` must be locked before the images are read. A load unpins its layers only after its image exists, so
         // every needed layer is then in `pins` or in `in_use`.
         let in_use = layers_of_images();
@@ -146,7 +148,7 @@ impl Layers {
                 Err(error) if error.kind() == io::ErrorKind::NotFound => {}
                 moved => {
                     moved.map_err(io_error("move out", &layer_dir))?;
-                    self.unflushed().remove(layer);
+                    lock(&self.unflushed).remove(layer);
                     removed.layers += 1;
                     removed.bytes += bytes;
                 }
@@ -183,14 +185,6 @@ impl Layers {
             minipod_fs::remove::tree(&to_remove).map_err(io_error("remove", &to_remove))?;
         }
         Ok(())
-    }
-
-    fn pins(&self) -> MutexGuard<'_, HashMap<Digest, LayerPin>> {
-        self.pins.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
-    fn unflushed(&self) -> MutexGuard<'_, HashSet<Digest>> {
-        self.unflushed.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 

@@ -5,8 +5,9 @@
 
 use std::io;
 use std::path::PathBuf;
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::sync::Mutex;
 
+use minipod_component_base::lock;
 use minipod_fs::replace::{Fsync, ReadableBy, replace};
 use minipod_proto::v1::RegisterResponse;
 use tokio::sync::Notify;
@@ -61,21 +62,17 @@ impl Membership {
         Self { file, state: Mutex::new(State { own, other: None }), accepted: Notify::new() }
     }
 
-    fn lock(&self) -> MutexGuard<'_, State> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     /// The cluster of the node's pods, if an API server has sent a cluster id.
     #[must_use]
     pub fn own(&self) -> Option<Registration> {
-        self.lock().own.clone()
+        lock(&self.state).own.clone()
     }
 
     /// Records the API server's answer to a registration. Returns whether the API server belongs to a different cluster
     /// than the node's pods.
     pub fn registered(&self, answer: &RegisterResponse) -> bool {
         let registration = Registration::of(answer);
-        let mut state = self.lock();
+        let mut state = lock(&self.state);
         if answer.is_of_other_cluster {
             if state.other.as_ref() != Some(&registration) {
                 let own = state.own.as_ref().map(|own| own.cluster.as_str());
@@ -101,13 +98,13 @@ impl Membership {
     /// Whether the node's pods belong to a different cluster than the API server of the current session.
     #[must_use]
     pub fn is_connected_to_other_cluster(&self) -> bool {
-        self.lock().other.is_some()
+        lock(&self.state).other.is_some()
     }
 
     /// Lets the node join the cluster of the current API server, at the operator's request. Returns `false` if the node
     /// belongs to this cluster already.
     pub fn accept(&self) -> bool {
-        let mut state = self.lock();
+        let mut state = lock(&self.state);
         // `other` stays set until the node has registered again, as a member of the API server's cluster.
         let Some(other) = state.other.clone() else { return false };
         if state.own.as_ref() != Some(&other) {

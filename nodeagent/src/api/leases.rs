@@ -6,8 +6,9 @@
 //! API server. The server answers with a *grant*, which names the pods that may keep running and their new deadline.
 
 use std::collections::{BTreeSet, HashMap};
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::sync::Mutex;
 
+use minipod_component_base::lock;
 use minipod_podshim::deadline::Deadline;
 use minipod_proto::v1::{LeaseGrant, LeaseRequest, Pod};
 use minipod_proto::{Resource, node_loss};
@@ -43,10 +44,6 @@ impl Leases {
         Self { exempt, ..Self::default() }
     }
 
-    fn lock(&self) -> MutexGuard<'_, State> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     /// The entries for the node's `status.declaredFeatures`. They tell the API server that this node enforces
     /// deadlines, and which pods are exempt and so must not be moved.
     #[must_use]
@@ -66,21 +63,21 @@ impl Leases {
     #[must_use]
     pub fn hold(&self, uid: &str, initial: Deadline) -> watch::Receiver<Deadline> {
         let (sender, receiver) = watch::channel(initial);
-        self.lock().pods.insert(uid.to_owned(), sender);
+        lock(&self.state).pods.insert(uid.to_owned(), sender);
         self.is_due.send_replace(true);
         receiver
     }
 
     /// Restarts the wait for a grant, because a new session does not answer the requests of the previous session.
     pub fn begin_session(&self) {
-        self.lock().waiting_since_ms = None;
+        lock(&self.state).waiting_since_ms = None;
     }
 
     /// Schedules the next request if any pod needs a lease. Returns `false` if a grant is overdue, so that the agent
     /// should try another API server.
     #[must_use]
     pub fn heartbeat(&self, now_ms: u64) -> bool {
-        let mut state = self.lock();
+        let mut state = lock(&self.state);
         state.pods.retain(|_, deadline| !deadline.is_closed());
         self.is_due.send_replace(!state.pods.is_empty());
         state.waiting_since_ms.is_none_or(|waiting_since_ms| now_ms < waiting_since_ms + GRANT_TIMEOUT_MS)
@@ -96,14 +93,14 @@ impl Leases {
     #[must_use]
     pub fn request(&self, now_ms: u64) -> LeaseRequest {
         self.is_due.send_replace(false);
-        let mut state = self.lock();
+        let mut state = lock(&self.state);
         state.waiting_since_ms.get_or_insert(now_ms);
         LeaseRequest { sent_ms: now_ms, pods: state.pods.keys().cloned().collect() }
     }
 
     /// Hands the new deadline to the pods that the API server has confirmed.
     pub fn take(&self, grant: &LeaseGrant) {
-        let mut state = self.lock();
+        let mut state = lock(&self.state);
         state.waiting_since_ms = None;
         for deadline in grant.pods.iter().filter_map(|uid| state.pods.get(uid)) {
             deadline.send_replace(Deadline { term_at_ms: grant.term_at_ms, kill_at_ms: grant.kill_at_ms });

@@ -12,6 +12,7 @@ use std::collections::{BTreeMap, VecDeque};
 use std::sync::Mutex;
 use std::time::Duration;
 
+use minipod_component_base::lock;
 use minipod_proto::v1::{EventReport, NodeStatus, PodStatusAck, PodStatusReport, WakeRequest, agent_message};
 use tokio::sync::Notify;
 use tokio::time::{Instant, sleep_until};
@@ -66,14 +67,9 @@ pub struct Settled {
 }
 
 impl Outbox {
-    fn lock(&self) -> std::sync::MutexGuard<'_, Inner> {
-        // A panic aborts the process, so the lock is never poisoned.
-        self.inner.lock().unwrap_or_else(std::sync::PoisonError::into_inner)
-    }
-
     /// Replaces the pod's waiting status.
     pub fn report(&self, uid: &Uid, mut report: PodStatusReport) {
-        let mut inner = self.lock();
+        let mut inner = lock(&self.inner);
         inner.sequence += 1;
         report.sequence = inner.sequence;
         inner.statuses.insert(uid.clone(), PendingStatus { report, sent: false });
@@ -83,7 +79,7 @@ impl Outbox {
 
     /// Adds an event.
     pub fn event(&self, event: EventReport) {
-        let mut inner = self.lock();
+        let mut inner = lock(&self.inner);
         if inner.events.len() >= MAX_EVENTS {
             inner.events.pop_front();
             inner.dropped_events += 1;
@@ -99,7 +95,7 @@ impl Outbox {
 
     /// Adds a request to wake a workload.
     pub fn wake(&self, request: WakeRequest) {
-        let mut inner = self.lock();
+        let mut inner = lock(&self.inner);
         if inner.wakes.len() < MAX_WAKES {
             inner.wakes.push_back(request);
         }
@@ -109,13 +105,13 @@ impl Outbox {
 
     /// Replaces the node's waiting status.
     pub fn node_status(&self, status: NodeStatus) {
-        self.lock().node = Some(status);
+        lock(&self.inner).node = Some(status);
         self.changed.notify_one();
     }
 
     /// Waits until there may be something to send. Cancel safe.
     pub async fn changed(&self) {
-        let events_due = self.lock().events_due;
+        let events_due = lock(&self.inner).events_due;
         let due = async {
             match events_due {
                 Some(at) => sleep_until(at).await,
@@ -131,8 +127,8 @@ impl Outbox {
     /// Marks all statuses as not sent, so that a new session sends the unacknowledged statuses again. The
     /// clients of old requests to wake may have given up.
     pub fn rewind(&self) {
-        self.lock().wakes.clear();
-        for entry in self.lock().statuses.values_mut() {
+        lock(&self.inner).wakes.clear();
+        for entry in lock(&self.inner).statuses.values_mut() {
             entry.sent = false;
         }
         self.changed.notify_one();
@@ -141,7 +137,7 @@ impl Outbox {
     /// Takes the next message to send: requests to wake first, then pod statuses, the node's status, and events that
     /// are due. A pod's status stays until the API server has acknowledged it. All else leaves the outbox.
     pub fn next(&self) -> Option<agent_message::Message> {
-        let mut inner = self.lock();
+        let mut inner = lock(&self.inner);
         if let Some(request) = inner.wakes.pop_front() {
             return Some(agent_message::Message::WakeRequest(request));
         }
@@ -172,7 +168,7 @@ impl Outbox {
     /// [`Outbox::next`] while the API server belongs to another cluster than the node's pods. The statuses and events
     /// of the pods stay in the outbox.
     pub fn next_node_status(&self) -> Option<agent_message::Message> {
-        self.lock().node.take().map(agent_message::Message::NodeStatus)
+        lock(&self.inner).node.take().map(agent_message::Message::NodeStatus)
     }
 
     /// Waits until a message is added. Cancel safe.
@@ -184,7 +180,7 @@ impl Outbox {
     /// waiting status, or if a newer status has replaced the acknowledged one.
     pub fn acknowledge(&self, ack: &PodStatusAck) -> Option<Settled> {
         let uid = Uid::parse(&ack.uid)?;
-        let mut inner = self.lock();
+        let mut inner = lock(&self.inner);
         let entry = inner.statuses.get(&uid).filter(|entry| entry.report.sequence <= ack.sequence)?;
         let finished = entry.report.finished;
         inner.statuses.remove(&uid);
@@ -193,26 +189,26 @@ impl Outbox {
 
     /// Removes the pod's waiting status.
     pub fn forget(&self, uid: &Uid) {
-        self.lock().statuses.remove(uid);
+        lock(&self.inner).statuses.remove(uid);
     }
 
     /// Whether a status of the pod waits for an acknowledgement.
     #[must_use]
     pub fn has_report(&self, uid: &Uid) -> bool {
-        self.lock().statuses.contains_key(uid)
+        lock(&self.inner).statuses.contains_key(uid)
     }
 
     /// Whether all messages are sent, and all statuses of pods are acknowledged.
     #[must_use]
     pub fn is_empty(&self) -> bool {
-        let inner = self.lock();
+        let inner = lock(&self.inner);
         inner.statuses.is_empty() && inner.events.is_empty() && inner.node.is_none()
     }
 
     /// Number of pod statuses that wait for an acknowledgement.
     #[must_use]
     pub fn waiting(&self) -> usize {
-        self.lock().statuses.len()
+        lock(&self.inner).statuses.len()
     }
 }
 

@@ -3,8 +3,9 @@
 //! them again.
 
 use std::collections::BTreeMap;
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::sync::Mutex;
 
+use minipod_component_base::lock;
 use minipod_proto::v1::Routes;
 use minipod_proto::v1::routes::Route;
 
@@ -19,21 +20,17 @@ struct Table {
 }
 
 impl KnownRoutes {
-    fn lock(&self) -> MutexGuard<'_, Table> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     /// The version of the routes; empty if no API server has sent a version.
     #[must_use]
     pub fn version(&self) -> String {
-        self.lock().version.clone()
+        lock(&self.0).version.clone()
     }
 
     /// Applies a message, and returns all routes. Returns `None` if the message has changes since a version that is not
     /// the agent's version. Such changes come only from an API server of another cluster, whose first message the agent
     /// has ignored.
     pub fn apply(&self, message: Routes) -> Option<Vec<Route>> {
-        let mut table = self.lock();
+        let mut table = lock(&self.0);
         if message.since.is_empty() {
             table.by_node.clear();
         } else if message.since != table.version {

@@ -5,9 +5,10 @@
 
 use std::net::{SocketAddr, SocketAddrV4};
 use std::path::PathBuf;
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::sync::Mutex;
 use std::time::Duration;
 
+use minipod_component_base::lock;
 use minipod_proto::v1::ApiServers;
 use serde::{Deserialize, Serialize};
 
@@ -44,27 +45,23 @@ impl KnownServers {
         Self { file, record: Mutex::new(saved.unwrap_or_default()) }
     }
 
-    fn lock(&self) -> MutexGuard<'_, ServerRecord> {
-        self.record.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     /// The servers, `https://HOST:PORT` each.
     #[must_use]
     pub fn urls(&self) -> Vec<String> {
-        self.lock().addresses.iter().map(|address| format!("https://{address}")).collect()
+        lock(&self.record).addresses.iter().map(|address| format!("https://{address}")).collect()
     }
 
     /// Where the node forwards the API calls of pods. `None` if no server is known for them.
     #[must_use]
     pub fn forward(&self) -> Option<ApiForward> {
-        self.lock().forward.map(|(service, server)| ApiForward { service, server })
+        lock(&self.record).forward.map(|(service, server)| ApiForward { service, server })
     }
 
     /// Records the list of running servers that the API server at the URL `server` has sent. The first address in the
     /// list is the sender's own.
     pub async fn learn(&self, server: &str, running: &ApiServers) {
         let service = running.service_address.parse().ok().map(|address| SocketAddrV4::new(address, SERVICE_PORT));
-        let old = self.lock().clone();
+        let old = lock(&self.record).clone();
         let forward = match running.addresses.first() {
             Some(advertised) => service.zip(server_for_pods(server, advertised).await).or(old.forward),
             None => None,
@@ -76,7 +73,7 @@ impl KnownServers {
         if let Err(error) = self.save(&new) {
             tracing::warn!(file = %self.file.display(), %error, "the API servers are not kept for the next start");
         }
-        *self.lock() = new;
+        *lock(&self.record) = new;
     }
 
     fn save(&self, record: &ServerRecord) -> std::io::Result<()> {

@@ -8,8 +8,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::os::unix::fs::DirBuilderExt;
 use std::path::PathBuf;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex};
 
+use minipod_component_base::lock;
 use minipod_fs::replace::{Fsync, ReadableBy, replace};
 use minipod_proto::Resource;
 use minipod_proto::references::{Reference, references};
@@ -70,19 +71,15 @@ impl Sources {
         Self { dir, inner: Mutex::new(Inner { objects, received: None }), writing: Mutex::default() }
     }
 
-    fn lock(&self) -> MutexGuard<'_, Inner> {
-        self.inner.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     /// Starts to track which objects a new session sends. Call this when the session begins.
     pub fn begin(&self) {
-        self.lock().received = Some(BTreeSet::new());
+        lock(&self.inner).received = Some(BTreeSet::new());
     }
 
     /// Call this when the session's snapshot arrives. Removes the objects that the session has not sent, because they
     /// do not exist any more.
     pub fn settle(&self) {
-        let mut inner = self.lock();
+        let mut inner = lock(&self.inner);
         let Some(received) = inner.received.take() else { return };
         let gone: Vec<Key> = inner.objects.keys().filter(|key| !received.contains(key)).cloned().collect();
         for key in gone {
@@ -95,7 +92,7 @@ impl Sources {
     /// session's snapshot.
     #[must_use]
     pub fn is_settled(&self) -> bool {
-        self.lock().received.is_none()
+        lock(&self.inner).received.is_none()
     }
 
     /// Stores a new or changed ConfigMap.
@@ -128,14 +125,14 @@ impl Sources {
             _ => Reference::ConfigMap,
         };
         let key = (gone.namespace.clone(), reference(gone.name.clone()));
-        self.lock().objects.remove(&key);
+        lock(&self.inner).objects.remove(&key);
         self.remove_saved_file(&key);
     }
 
     /// One object, if it is known.
     #[must_use]
     pub fn get(&self, namespace: &str, reference: &Reference) -> Option<Arc<Content>> {
-        self.lock().objects.get(&(namespace.to_owned(), reference.clone())).cloned()
+        lock(&self.inner).objects.get(&(namespace.to_owned(), reference.clone())).cloned()
     }
 
     /// The known objects that a pod refers to.
@@ -151,7 +148,7 @@ impl Sources {
             tracing::error!(?key, "the API server sent an object with an impossible name");
             return;
         };
-        let mut inner = self.lock();
+        let mut inner = lock(&self.inner);
         if let Some(received) = &mut inner.received {
             received.insert(key.clone());
         }
@@ -164,11 +161,8 @@ impl Sources {
 
     fn remove_saved_file(&self, key: &Key) {
         let Some(path) = self.path(key) else { return };
-        match std::fs::remove_file(&path) {
-            Err(error) if error.kind() != io::ErrorKind::NotFound => {
-                tracing::warn!(path = %path.display(), %error, "a kept object stays");
-            }
-            _ => {}
+        if let Err(error) = minipod_fs::ignore_absence(std::fs::remove_file(&path)) {
+            tracing::warn!(path = %path.display(), %error, "a kept object stays");
         }
     }
 

@@ -4,9 +4,10 @@
 
 use std::collections::{BTreeMap, HashMap};
 use std::ops::Range;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
+use minipod_component_base::lock;
 use minipod_proto::accounts::{self, DEFAULT_ACCOUNT, TokenSpec};
 use minipod_proto::v1::identities_client::IdentitiesClient;
 use minipod_proto::v1::{Pod, PodTokenRequest, Time};
@@ -93,10 +94,6 @@ impl Tokens {
         Self { max_age_ms, session: watch::Sender::new(None), pods: Mutex::default() }
     }
 
-    fn lock(&self) -> MutexGuard<'_, HashMap<Uid, PodTokens>> {
-        self.pods.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     /// Sets the connection of the session. `None` means that the session has ended.
     pub fn use_session(&self, channel: Option<Channel>) {
         self.session.send_replace(channel);
@@ -122,12 +119,12 @@ impl Tokens {
     /// The tokens that the agent has for a pod.
     #[must_use]
     pub fn of(&self, uid: &Uid) -> PodTokens {
-        self.lock().get(uid).cloned().unwrap_or_default()
+        lock(&self.pods).get(uid).cloned().unwrap_or_default()
     }
 
     /// Forgets the tokens of the pods for which `keep` returns `false`.
     pub fn retain(&self, keep: impl Fn(&Uid) -> bool) {
-        self.lock().retain(|uid, _| keep(uid));
+        lock(&self.pods).retain(|uid, _| keep(uid));
     }
 
     /// The specs of a pod's tokens that are due.
@@ -152,7 +149,7 @@ impl Tokens {
             fresh.insert(spec, Arc::new(token));
         }
         if !fresh.is_empty() {
-            self.lock().entry(uid.clone()).or_default().extend(fresh);
+            lock(&self.pods).entry(uid.clone()).or_default().extend(fresh);
         }
         Ok(())
     }

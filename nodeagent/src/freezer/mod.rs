@@ -9,9 +9,10 @@ mod pause;
 use std::collections::{HashMap, HashSet};
 use std::io;
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
+use minipod_component_base::lock;
 use minipod_fs::{FileError, file_error};
 use minipod_podshim::cgroup::{Cgroups, thaw::V1_FREEZER};
 
@@ -64,10 +65,6 @@ impl Freezer {
         Self { cgroup_root: cgroup_root.to_owned(), pods: Arc::default(), paused: Arc::default() }
     }
 
-    fn lock(&self) -> MutexGuard<'_, HashMap<String, PodFreeze>> {
-        self.pods.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     /// Thaws the pods that an agent has left frozen when it died.
     pub fn thaw_all(&self) {
         let Ok(hierarchy) = Hierarchy::find(&self.cgroup_root) else { return };
@@ -83,7 +80,7 @@ impl Freezer {
     /// When the machine has no freezer, or a process does not stop. All pods then run again.
     pub fn freeze(&self, uids: &[String]) -> Result<Frozen, FileError> {
         let hierarchy = Hierarchy::find(&self.cgroup_root)?;
-        let mut pods = self.lock();
+        let mut pods = lock(&self.pods);
         pods.retain(|_, pod| pod.disturbs());
         let begun = Instant::now();
         for uid in uids {
@@ -109,7 +106,7 @@ impl Freezer {
     /// Whether a probe of this pod could fail now because of a freeze.
     #[must_use]
     pub fn has_disturbed(&self, uid: &str) -> bool {
-        self.lock().get(uid).is_some_and(PodFreeze::disturbs)
+        lock(&self.pods).get(uid).is_some_and(PodFreeze::disturbs)
     }
 }
 
@@ -123,7 +120,7 @@ impl Frozen {
 
 impl Drop for Frozen {
     fn drop(&mut self) {
-        let mut pods = self.freezer.lock();
+        let mut pods = lock(&self.freezer.pods);
         for uid in &self.uids {
             let Some(pod) = pods.get_mut(uid) else { continue };
             pod.holders -= 1;

@@ -7,9 +7,10 @@ use std::os::fd::OwnedFd;
 use std::os::unix::net::UnixStream;
 use std::os::unix::process::CommandExt;
 use std::process::{Child, Command, Stdio};
-use std::sync::{Mutex, PoisonError};
+use std::sync::Mutex;
 use std::time::{Duration, Instant};
 
+use minipod_component_base::lock;
 use minipod_fs::FileError;
 use minipod_podshim::cgroup::Cgroups;
 
@@ -55,7 +56,7 @@ struct PauseTurn<'a> {
 
 impl Drop for PauseTurn<'_> {
     fn drop(&mut self) {
-        self.freezer.paused.lock().unwrap_or_else(PoisonError::into_inner).retain(|uid| !self.uids.contains(uid));
+        lock(&self.freezer.paused).retain(|uid| !self.uids.contains(uid));
     }
 }
 
@@ -74,7 +75,7 @@ impl Freezer {
             let _ = dismissal.write_all(b"\n");
             guard.wait();
         })?));
-        let take_frozen = || frozen.lock().unwrap_or_else(PoisonError::into_inner).take();
+        let take_frozen = || lock(&frozen).take();
         std::thread::scope(|scope| {
             let waiter = std::thread::Builder::new().name("pause".to_owned()).spawn_scoped(scope, || {
                 let is_dismissed = guard.wait();
@@ -100,7 +101,7 @@ impl Freezer {
     fn turn<'a>(&'a self, uids: &'a [String], patience: Duration) -> Result<PauseTurn<'a>, PauseError> {
         let begun = Instant::now();
         loop {
-            let mut paused = self.paused.lock().unwrap_or_else(PoisonError::into_inner);
+            let mut paused = lock(&self.paused);
             if !uids.iter().any(|uid| paused.contains(uid)) {
                 paused.extend(uids.iter().cloned());
                 return Ok(PauseTurn { freezer: self, uids });
@@ -115,7 +116,7 @@ impl Freezer {
 
     /// A guard also thaws the pods that sleep.
     fn freeze_sleepers_again(&self, hierarchy: &Hierarchy, uids: &[String]) {
-        let pods = self.lock();
+        let pods = lock(&self.pods);
         for uid in uids.iter().filter(|uid| pods.get(*uid).is_some_and(|pod| pod.holders > 0)) {
             // An error means that the pod has ended.
             let _ = hierarchy.freeze(uid);

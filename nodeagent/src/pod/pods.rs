@@ -4,8 +4,9 @@
 //! pod has ended. So two pods of the same name never run on the node at the same time.
 
 use std::collections::{HashMap, HashSet};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex};
 
+use minipod_component_base::lock;
 use minipod_proto::references::{Reference, references};
 use minipod_proto::v1::{Pod, PodGone};
 use tokio::sync::watch;
@@ -78,7 +79,7 @@ struct WorkerHandle {
 
 impl std::fmt::Debug for Pods {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("Pods").field("live", &self.lock().live.len()).finish_non_exhaustive()
+        f.debug_struct("Pods").field("live", &lock(&self.inner).live.len()).finish_non_exhaustive()
     }
 }
 
@@ -89,13 +90,9 @@ impl Pods {
         Self { spawn, inner: Mutex::default() }
     }
 
-    fn lock(&self) -> MutexGuard<'_, Inner> {
-        self.inner.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     /// Applies a snapshot: the API server's complete list of this node's pods. Ends the pods that are not in it.
     pub fn snapshot(&self, pods: Vec<Pod>) {
-        let mut inner = self.lock();
+        let mut inner = lock(&self.inner);
         let wanted: HashSet<Uid> = pods.iter().filter_map(Uid::of).collect();
         inner.waiting.retain(|uid, _| wanted.contains(uid));
         inner.ended.retain(|uid| wanted.contains(uid));
@@ -112,7 +109,7 @@ impl Pods {
     /// Adds a new pod or updates a known pod. Returns whether the pod already had a worker and has changed in more than
     /// its status.
     pub fn upsert(&self, pod: Pod) -> bool {
-        let mut inner = self.lock();
+        let mut inner = lock(&self.inner);
         let live = Uid::of(&pod).and_then(|uid| inner.live.get(&uid));
         let changed = live.is_some_and(|live| !same_but_status(&live.desired.borrow().pod, &pod));
         self.put(&mut inner, pod);
@@ -122,7 +119,7 @@ impl Pods {
     /// Ends a pod that the API server has deleted.
     pub fn remove(&self, gone: &PodGone) {
         let Some(uid) = Uid::parse(&gone.uid) else { return };
-        let mut inner = self.lock();
+        let mut inner = lock(&self.inner);
         inner.ended.remove(&uid);
         inner.waiting.remove(&uid);
         if let Some(live) = inner.live.get(&uid) {
@@ -133,7 +130,7 @@ impl Pods {
     /// Starts a worker for a pod that the agent has found on the node at startup. The next snapshot of the API server
     /// decides whether the pod stays.
     pub fn adopt(&self, uid: Uid, desired: Desired) {
-        let mut inner = self.lock();
+        let mut inner = lock(&self.inner);
         if !inner.live.contains_key(&uid) {
             self.start_worker(&mut inner, uid, desired);
         }
@@ -147,7 +144,7 @@ impl Pods {
     ///
     /// Otherwise a pod of the same name can start, if one waits.
     pub fn ended(&self, uid: &Uid, is_reported: bool) {
-        let mut inner = self.lock();
+        let mut inner = lock(&self.inner);
         let Some(ended) = inner.live.remove(uid) else { return };
         let desired = ended.desired.borrow().clone();
         if !desired.is_deleted {
@@ -168,12 +165,12 @@ impl Pods {
     /// Call this when the API server has refused the report that nothing of the pod is left. If the API server then
     /// sends the pod again, the pod gets a new worker.
     pub fn note_end_refused(&self, uid: &Uid) {
-        self.lock().ended.remove(uid);
+        lock(&self.inner).ended.remove(uid);
     }
 
     /// Evicts the pod: it fails with this message.
     pub fn evict(&self, uid: &Uid, message: &str, grace_ms: u64) {
-        if let Some(live) = self.lock().live.get(uid) {
+        if let Some(live) = lock(&self.inner).live.get(uid) {
             live.desired.send_if_modified(|desired| {
                 let is_new = desired.evicted.is_none();
                 desired.evicted.get_or_insert_with(|| Evicted { message: message.to_owned(), grace_ms });
@@ -185,7 +182,7 @@ impl Pods {
     /// Tells the selected pods to stop by `deadline_ms` on the boot clock, because the machine shuts down. Returns
     /// their uids. A pod keeps the deadline of an earlier call. Pods that arrive from now on do not start.
     pub fn shut_down(&self, deadline_ms: u64, selects: impl Fn(&Pod) -> bool) -> Vec<Uid> {
-        let mut inner = self.lock();
+        let mut inner = lock(&self.inner);
         inner.is_shutting_down = true;
         let selected = inner.live.iter().filter(|(_, live)| selects(&live.desired.borrow().pod));
         let stop = |(uid, live): (&Uid, &WorkerHandle)| {
@@ -198,7 +195,7 @@ impl Pods {
     /// Pods that can be evicted to free resources. This includes pods that are being deleted but have not ended yet.
     #[must_use]
     pub fn evictable(&self) -> Vec<(Uid, Arc<Pod>)> {
-        let inner = self.lock();
+        let inner = lock(&self.inner);
         let all = inner.live.iter().map(|(uid, live)| (uid, live.desired.borrow().clone()));
         let is_evictable =
             |desired: &Desired| desired.evicted.is_none() && !desired.is_deleted && !desired.pod.is_terminal();
@@ -208,32 +205,32 @@ impl Pods {
     /// The newest version of the pod, if it has a worker.
     #[must_use]
     pub fn get(&self, uid: &Uid) -> Option<Arc<Pod>> {
-        self.lock().live.get(uid).map(|live| live.desired.borrow().pod.clone())
+        lock(&self.inner).live.get(uid).map(|live| live.desired.borrow().pod.clone())
     }
 
     /// Whether a pod with a worker refers to this ConfigMap, Secret or claim. Those of a new pod arrive before the pod.
     #[must_use]
     pub fn is_referred_to(&self, namespace: &str, reference: &Reference) -> bool {
-        self.lock().live.values().any(|live| live.references.contains(reference) && live.key.0 == namespace)
+        lock(&self.inner).live.values().any(|live| live.references.contains(reference) && live.key.0 == namespace)
     }
 
     /// Uids of the pods that have a worker, and of those that wait for the end of another pod with the same name.
     #[must_use]
     pub fn uids(&self) -> Vec<Uid> {
-        let inner = self.lock();
+        let inner = lock(&self.inner);
         inner.live.keys().chain(inner.waiting.keys()).cloned().collect()
     }
 
     /// Number of pods that have a worker.
     #[must_use]
     pub fn count(&self) -> usize {
-        self.lock().live.len()
+        lock(&self.inner).live.len()
     }
 
     /// Whether the pod has a worker, or waits for the end of another pod with the same name.
     #[must_use]
     pub fn has(&self, uid: &Uid) -> bool {
-        let inner = self.lock();
+        let inner = lock(&self.inner);
         inner.live.contains_key(uid) || inner.waiting.contains_key(uid)
     }
 

@@ -5,9 +5,10 @@
 
 use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
+use minipod_component_base::lock;
 use minipod_proto::container_id::IdForm;
 use minipod_proto::helpers::Role;
 use minipod_proto::v1::Pod;
@@ -23,7 +24,7 @@ use crate::manifest::Uid;
 pub const STATE_PATIENCE: Duration = Duration::from_secs(30);
 
 /// The state of a pod that other tasks can see.
-#[derive(Debug, Clone)]
+#[derive(Debug, Clone, Default)]
 pub struct PodState {
     /// The pod.
     pub pod: Arc<Pod>,
@@ -85,18 +86,14 @@ pub struct PodStates {
 }
 
 impl PodStates {
-    fn lock(&self) -> MutexGuard<'_, HashMap<Uid, watch::Receiver<PodState>>> {
-        self.states.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     /// Makes a pod's state visible to other tasks.
     pub fn insert(&self, uid: &Uid, state: watch::Receiver<PodState>) {
-        self.lock().insert(uid.clone(), state);
+        lock(&self.states).insert(uid.clone(), state);
     }
 
     /// Removes a pod's state, because the pod has ended.
     pub fn remove(&self, uid: &Uid) {
-        self.lock().remove(uid);
+        lock(&self.states).remove(uid);
     }
 
     /// Notes that a snapshot of the API server has arrived. Returns whether it is the first snapshot since the agent
@@ -114,20 +111,20 @@ impl PodStates {
     /// The present state of a pod.
     #[must_use]
     pub fn get(&self, uid: &Uid) -> Option<PodState> {
-        self.lock().get(uid).map(|state| state.borrow().clone())
+        lock(&self.states).get(uid).map(|state| state.borrow().clone())
     }
 
     /// The present states of all pods, in the order of their uids.
     #[must_use]
     pub fn all(&self) -> BTreeMap<Uid, PodState> {
-        self.lock().iter().map(|(uid, state)| (uid.clone(), state.borrow().clone())).collect()
+        lock(&self.states).iter().map(|(uid, state)| (uid.clone(), state.borrow().clone())).collect()
     }
 
     /// Waits until the agent knows the state of a pod, and returns it. After a start of the agent this takes until the
     /// pod's supervisor has answered. If that takes too long, returns the incomplete state, with `is_known: false`.
     /// `None` if the pod is not on this node.
     pub async fn get_when_known(&self, uid: &Uid) -> Option<PodState> {
-        let mut state = self.lock().get(uid).cloned()?;
+        let mut state = lock(&self.states).get(uid).cloned()?;
         if !state.borrow().is_known {
             tracing::debug!(%uid, "a request waits until the pod's supervisor has answered");
             // An error means that the worker and its pod are gone. After a timeout the caller sees `is_known: false`.
@@ -138,7 +135,7 @@ impl PodStates {
 
     /// Waits until this run of the container, or the whole pod, has ended.
     pub fn run_over(&self, uid: &Uid, container: &str, attempt: u32) -> impl Future<Output = ()> + Send + use<> {
-        let state = self.lock().get(uid).cloned();
+        let state = lock(&self.states).get(uid).cloned();
         let container = container.to_owned();
         async move {
             let has_run_ended = |state: &PodState| {
@@ -171,7 +168,7 @@ impl PodStates {
             let attempt = state.runs.get(&name)?.attempt;
             Some((name, attempt)).filter(|run| !seen.contains(run))
         };
-        let mut state = self.lock().get(uid).cloned()?;
+        let mut state = lock(&self.states).get(uid).cloned()?;
         current(&state.borrow()).filter(|name| name != run_name)?;
         let found = state.wait_for(|state| current(state).is_none() || next(state).is_some()).await.ok()?;
         next(&found)
@@ -184,7 +181,7 @@ impl PodStates {
     /// supervisor has answered. If it has found no pods on the node, it also has to wait for the API server's list.
     #[must_use]
     pub fn images_in_use(&self) -> Option<HashSet<Digest>> {
-        let states = self.lock();
+        let states = lock(&self.states);
         if states.is_empty() && !self.has_snapshot.load(Ordering::Relaxed) {
             return None;
         }

@@ -7,8 +7,9 @@ pub mod sysctls;
 pub mod users;
 
 use std::collections::HashSet;
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::sync::Mutex;
 
+use minipod_component_base::lock;
 use minipod_podshim::protocol::IdRange;
 use minipod_proto::v1::Pod;
 
@@ -34,10 +35,6 @@ pub struct Security {
 }
 
 impl Security {
-    fn lock_users(&self) -> MutexGuard<'_, UserRanges> {
-        self.users.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     /// The pod's range of user ids. Reserves a range if the pod has none yet. `None` if the pod uses the node's user
     /// ids.
     ///
@@ -47,13 +44,13 @@ impl Security {
         if !pod.spec().has_own_users() {
             return Ok(None);
         }
-        self.lock_users().hold(&uid.0).map(Some)
+        lock(&self.users).hold(&uid.0).map(Some)
     }
 
     /// The pod's range of user ids, if it has its own.
     #[must_use]
     pub fn users_of(&self, uid: &Uid) -> Option<IdRange> {
-        self.lock_users().get(&uid.0)
+        lock(&self.users).get(&uid.0)
     }
 
     /// Frees the pod's range of user ids. Call this only when no process and no file of the pod is left.
@@ -61,7 +58,7 @@ impl Security {
     /// # Errors
     /// When the change cannot be saved.
     pub fn release_users(&self, uid: &Uid) -> Result<(), UsersError> {
-        self.lock_users().release(&uid.0)
+        lock(&self.users).release(&uid.0)
     }
 
     /// Frees the ranges of user ids of pods that are no longer on this node. Returns the uids of these pods. `live`
@@ -70,7 +67,7 @@ impl Security {
     /// # Errors
     /// When the change cannot be saved.
     pub fn reconcile_users(&self, live: impl FnOnce() -> HashSet<String>) -> Result<Vec<String>, UsersError> {
-        let mut users = self.lock_users();
+        let mut users = lock(&self.users);
         // The pods are listed while `users` is locked, so that no pod can reserve a range in the meantime. A pod that
         // arrives after the list was made has no range yet, so it cannot lose one here.
         users.reconcile(&live())

@@ -7,8 +7,9 @@
 //! that nobody is locked out.
 
 use std::collections::HashMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex};
 
+use minipod_component_base::lock;
 use minipod_proto::v1::LogsRequest;
 use minipod_proto::v1::open_stream::Request;
 use tonic::Status;
@@ -127,22 +128,18 @@ impl StreamLimits {
     /// # Errors
     /// `RESOURCE_EXHAUSTED` when the party may have no more streams of this kind.
     pub(super) fn take(&self, kind: Kind, party: &str) -> Result<Permit, Status> {
-        let mut open = self.lock();
+        let mut open = lock(&self.0);
         let parties = open.entry(kind).or_default();
         let own = parties.get(party).copied().unwrap_or(0);
         kind.admit(party, own, parties.values().sum()).map_err(Status::resource_exhausted)?;
         parties.insert(party.to_owned(), own + 1);
         Ok(Permit { limits: self.clone(), kind, party: party.to_owned() })
     }
-
-    fn lock(&self) -> MutexGuard<'_, Open> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
-    }
 }
 
 impl Drop for Permit {
     fn drop(&mut self) {
-        let mut open = self.limits.lock();
+        let mut open = lock(&self.limits.0);
         let parties = open.entry(self.kind).or_default();
         match parties.get_mut(&self.party) {
             Some(own) if *own > 1 => *own -= 1,
@@ -181,7 +178,7 @@ mod tests {
             held[3].pop();
             assert!(limits.take(kind, "d").is_ok(), "one was given back");
             drop(held);
-            assert!(limits.lock().values().all(HashMap::is_empty), "no party is remembered");
+            assert!(lock(&limits.0).values().all(HashMap::is_empty), "no party is remembered");
         }
     }
 

@@ -4,9 +4,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::path::{Path, PathBuf};
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::sync::Mutex;
 use std::time::Instant;
 
+use minipod_component_base::lock;
 use minipod_fs::replace::{Fsync, ReadableBy, replace, sync_parent};
 use minipod_fs::{FileError, file_error};
 use minipod_proto::v1::PodVolumeName;
@@ -110,32 +111,28 @@ impl Records {
         Ok(Records { dir, entries: Mutex::new(entries) })
     }
 
-    fn lock(&self) -> MutexGuard<'_, BTreeMap<PathBuf, Entry>> {
-        self.entries.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     pub(crate) fn get(&self, target: &Path) -> Option<Record> {
-        self.lock().get(target).map(|entry| entry.record.clone())
+        lock(&self.entries).get(target).map(|entry| entry.record.clone())
     }
 
     pub(crate) fn select(&self, selects: impl Fn(&Record) -> bool) -> Vec<Record> {
-        self.lock().values().map(|entry| &entry.record).filter(|record| selects(record)).cloned().collect()
+        lock(&self.entries).values().map(|entry| &entry.record).filter(|record| selects(record)).cloned().collect()
     }
 
     pub(crate) fn pods(&self) -> BTreeSet<String> {
-        self.lock().values().map(|entry| entry.record.pod_uid.clone()).collect()
+        lock(&self.entries).values().map(|entry| entry.record.pod_uid.clone()).collect()
     }
 
     /// The volumes that must stay attached to the node.
     pub(crate) fn in_use(&self) -> BTreeSet<String> {
-        let entries = self.lock();
+        let entries = lock(&self.entries);
         let of_drivers = entries.values().filter_map(|entry| entry.record.csi.as_ref());
         of_drivers.filter(|csi| csi.needs_attachment).map(CsiRecord::unique_name).collect()
     }
 
     /// Plans a check of the selected records, unless an earlier one is planned.
     pub(crate) fn check_at(&self, time: Instant, selects: impl Fn(&Record) -> bool) {
-        for entry in self.lock().values_mut().filter(|entry| selects(&entry.record)) {
+        for entry in lock(&self.entries).values_mut().filter(|entry| selects(&entry.record)) {
             entry.check_at = Some(entry.check_at.map_or(time, |planned| planned.min(time)));
         }
     }
@@ -143,7 +140,7 @@ impl Records {
     /// The pod's records whose check is due. Each is returned once.
     pub(crate) fn take_due(&self, pod_uid: &str, now: Instant) -> Vec<Record> {
         let mut due = Vec::new();
-        for entry in self.lock().values_mut().filter(|entry| entry.record.pod_uid == pod_uid) {
+        for entry in lock(&self.entries).values_mut().filter(|entry| entry.record.pod_uid == pod_uid) {
             if entry.check_at.take_if(|time| *time <= now).is_some() {
                 due.push(entry.record.clone());
             }
@@ -165,7 +162,7 @@ impl Records {
 
     /// Changes a record in memory only.
     pub(crate) fn remember(&self, record: Record) {
-        let mut entries = self.lock();
+        let mut entries = lock(&self.entries);
         let check_at = entries.get(&record.target).and_then(|entry| entry.check_at);
         entries.insert(record.target.clone(), Entry { record, check_at });
     }
@@ -178,7 +175,7 @@ impl Records {
             _ => Ok(()),
         })
         .await?;
-        self.lock().remove(&record.target);
+        lock(&self.entries).remove(&record.target);
         Ok(())
     }
 

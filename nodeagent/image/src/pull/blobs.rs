@@ -7,9 +7,10 @@
 use std::collections::HashMap;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
+use std::sync::{Arc, Mutex, Weak};
 use std::time::{Duration, Instant};
 
+use minipod_component_base::lock;
 use sha2::{Digest as _, Sha256};
 use tokio::fs::File;
 use tokio::io::{AsyncWrite, AsyncWriteExt as _};
@@ -113,7 +114,7 @@ impl Blobs {
     }
 
     pub(super) fn get(&self, key: Key, repository: &str) -> Result<Arc<Blob>, ImageError> {
-        let mut all = self.all.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut all = lock(&self.all);
         all.retain(|_, blob| blob.strong_count() > 0);
         if let Some(blob) = all.get(&key).and_then(Weak::upgrade) {
             return Ok(blob);
@@ -134,7 +135,7 @@ impl Blobs {
             return;
         }
         drop(self.take_retained(|blob, _| nonempty.iter().any(|(newer, _)| Arc::ptr_eq(newer, blob))));
-        self.retained().extend(nonempty);
+        lock(&self.retained).extend(nonempty);
         let all = Arc::downgrade(self);
         tokio::spawn(async move {
             tokio::time::sleep_until(until.into()).await;
@@ -157,10 +158,6 @@ impl Blobs {
     /// Takes the matching blobs out of `retained`. The caller drops them after the lock is released, because dropping a
     /// blob can delete its file.
     fn take_retained(&self, predicate: impl Fn(&Arc<Blob>, Instant) -> bool) -> Vec<(Arc<Blob>, Instant)> {
-        self.retained().extract_if(.., |(blob, until)| predicate(blob, *until)).collect()
-    }
-
-    fn retained(&self) -> MutexGuard<'_, Vec<(Arc<Blob>, Instant)>> {
-        self.retained.lock().unwrap_or_else(PoisonError::into_inner)
+        lock(&self.retained).extract_if(.., |(blob, until)| predicate(blob, *until)).collect()
     }
 }

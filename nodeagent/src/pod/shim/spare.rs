@@ -8,9 +8,10 @@
 use std::os::fd::{AsFd as _, BorrowedFd, OwnedFd};
 use std::path::Path;
 use std::process::Stdio;
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::sync::Mutex;
 use std::time::Duration;
 
+use minipod_component_base::lock;
 use minipod_podshim::assignment::{self, READY, SPARE};
 use minipod_podshim::fd_passing;
 use minipod_podshim::program::Program;
@@ -61,10 +62,6 @@ pub(super) struct AssignedSpare {
 }
 
 impl Spare {
-    fn lock(&self) -> MutexGuard<'_, Option<ReadySpare>> {
-        self.ready.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     /// Waits until a pod has requested the spare since the last call.
     pub async fn wanted(&self) {
         self.wanted.notified().await;
@@ -74,7 +71,7 @@ impl Spare {
     pub(super) fn assign(&self, arguments: &[String], files: ShimFiles<'_>) -> Option<AssignedSpare> {
         let bytes = assignment::encode(arguments)?;
         self.wanted.notify_one();
-        let ready = self.lock().take()?;
+        let ready = lock(&self.ready).take()?;
         match fd_passing::send(&ready.socket, &bytes, &[files.listener, files.lock, files.error_log]) {
             Ok(()) => Some(AssignedSpare { network: ready.network }),
             Err(errno) => {
@@ -88,11 +85,11 @@ impl Spare {
     /// only logged, because pods can start without a spare. If the supervisor cannot be started at all, the pods report
     /// that.
     pub async fn fill(&self, podshim: &Program, pods: &Path) {
-        if self.lock().is_some() {
+        if lock(&self.ready).is_some() {
             return;
         }
         match start(podshim, pods).await {
-            Ok(ready) => *self.lock() = Some(ready),
+            Ok(ready) => *lock(&self.ready) = Some(ready),
             Err(error) => tracing::warn!(%error, podshim = %podshim.name().display(), "start a spare supervisor"),
         }
     }
