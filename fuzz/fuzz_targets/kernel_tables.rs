@@ -3,7 +3,7 @@
 #![no_main]
 
 // The crate of the parsers is the whole agent.
-#[path = "../../nodeagent/src/stats/kernel_tables.rs"]
+#[path = "../../nodeagent/src/node/kernel_tables.rs"]
 mod kernel_tables;
 
 use kernel_tables::{DeviceIo, Traffic, device_io, interface, numbers};

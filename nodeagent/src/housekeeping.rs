@@ -13,15 +13,16 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use minipod_podshim::cgroup::{Cgroups, Group};
+use minipod_proto::DEFAULT_GRACE_SECONDS;
 use minipod_proto::resources::{Resources, container_requests, pod_requests};
 use minipod_proto::v1::{Container, Pod};
 
 use crate::clock::boot_ms;
 use crate::image::gc;
-use crate::manifest::{DEFAULT_GRACE_S, Uid, grace_ms, key_of};
+use crate::manifest::{Uid, grace_ms, key_of};
 use crate::metrics::{DISK_LIMIT_SIGNAL, Metrics};
 use crate::node::local::LocalNode;
-use crate::node::machine::{disk, memory, tasks};
+use crate::node::machine::{FileSystem, memory, tasks};
 use crate::node::pressure::disk_limits::{self, DiskUse};
 use crate::node::pressure::disk_usage::{Usage, measure};
 use crate::node::pressure::eviction::{
@@ -162,11 +163,11 @@ impl Housekeeper {
             tracing::debug!("not all pods are known yet: every image stays");
             return None;
         }
-        let disk = disk(&self.settings.data_dir).unwrap_or_default();
+        let disk = FileSystem::of(&self.settings.data_dir).unwrap_or_default();
         let store = &self.images.store;
         let plan = |images: &[gc::Candidate]| {
             let times = (store.opened_wall_ms(), store.now_ms());
-            gc::plan(&self.settings.images, (disk.bytes, disk.free_bytes), images, times, disk_is_short)
+            gc::plan(&self.settings.images, (disk.capacity_bytes, disk.available_bytes), images, times, disk_is_short)
         };
         let choose = |all: &[gc::Candidate]| self.named_images.choose(&self.images, all, disk_is_short, plan);
         match self.images.remove_unused(Remover::Collection, choose) {
@@ -202,7 +203,7 @@ impl Housekeeper {
         PodUse {
             name: format!("{namespace}/{name}"),
             priority: spec.priority.unwrap_or(0),
-            grace_ms: grace_ms(spec.termination_grace_period_seconds.unwrap_or(DEFAULT_GRACE_S)),
+            grace_ms: grace_ms(spec.termination_grace_period_seconds.unwrap_or(DEFAULT_GRACE_SECONDS)),
             memory: use_of(group.as_ref().map_or(0, used), requests.memory_bytes),
             disk: use_of(disk.total_bytes(), requests.ephemeral_bytes),
             inodes: disk.inodes,
@@ -249,12 +250,12 @@ fn signals(data_dir: &Path) -> BTreeMap<Signal, SignalValue> {
             SignalValue { available: max_tasks.saturating_sub(running), capacity: max_tasks },
         );
     }
-    if let Some(disk) = disk(data_dir) {
-        let bytes = SignalValue { available: disk.free_bytes, capacity: disk.bytes };
+    if let Some(disk) = FileSystem::of(data_dir) {
+        let bytes = SignalValue { available: disk.available_bytes, capacity: disk.capacity_bytes };
         all.extend([(Signal::NodefsAvailable, bytes), (Signal::ImagefsAvailable, bytes)]);
         // Some file systems create inodes as needed and report a total of 0.
         if disk.inodes > 0 {
-            let inodes = SignalValue { available: disk.free_inodes, capacity: disk.inodes };
+            let inodes = SignalValue { available: disk.inodes_free, capacity: disk.inodes };
             all.extend([(Signal::NodefsInodesFree, inodes), (Signal::ImagefsInodesFree, inodes)]);
         }
     }

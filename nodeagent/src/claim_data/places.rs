@@ -22,9 +22,9 @@ use tonic::Status;
 
 use super::link::failed;
 use crate::manifest::Uid;
+use crate::node::machine::FileSystem;
 use crate::paths::Paths;
 use crate::pod::state::{PodState, PodStates};
-use crate::stats::disks::FileSystem;
 use crate::volumes::claims;
 use crate::volumes::disk::{self, Disk};
 use crate::volumes::quota::Quota;

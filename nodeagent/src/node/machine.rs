@@ -5,6 +5,9 @@ use std::path::Path;
 
 use minipod_proto::quantity::Quantity;
 use minipod_proto::v1::NodeSystemInfo;
+use serde::Serialize;
+
+use super::kernel_tables::numbers;
 
 /// Memory that is reserved for the system and the agent, so that pods cannot use it. `--allocatable` overrides it.
 const RESERVED_MEMORY_BYTES: u64 = 256 << 20;
@@ -32,20 +35,42 @@ fn read(path: &str) -> String {
     std::fs::read_to_string(path).map(|text| text.trim().to_owned()).unwrap_or_default()
 }
 
-/// A value of /proc/meminfo; 0 if there is none.
-fn meminfo_bytes(key: &str) -> u64 {
-    read("/proc/meminfo")
-        .lines()
-        .find_map(|line| {
-            line.strip_prefix(key)?.strip_prefix(':')?.trim().strip_suffix(" kB")?.trim().parse::<u64>().ok()
-        })
-        .map_or(0, |kib| kib * 1024)
-}
-
 /// The machine's memory, and the part of it that is available without swapping, in bytes.
 #[must_use]
 pub fn memory() -> (u64, u64) {
-    (meminfo_bytes("MemTotal"), meminfo_bytes("MemAvailable"))
+    let [total_kib, available_kib] = numbers(&read("/proc/meminfo"), ["MemTotal:", "MemAvailable:"]);
+    (total_kib << 10, available_kib << 10)
+}
+
+/// The size and the use of a file system.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize)]
+#[serde(rename_all = "camelCase")]
+#[expect(missing_docs, reason = "the names of the kubelet's summary")]
+pub struct FileSystem {
+    pub available_bytes: u64,
+    pub capacity_bytes: u64,
+    pub used_bytes: u64,
+    pub inodes_free: u64,
+    pub inodes: u64,
+    pub inodes_used: u64,
+}
+
+impl FileSystem {
+    /// The file system of a directory. `None` for anything else, such as the device of a block volume. May hang.
+    #[must_use]
+    pub fn of(dir: &Path) -> Option<FileSystem> {
+        // The final slash makes the kernel refuse everything but a directory.
+        let stat = nix::sys::statvfs::statvfs(&dir.join("")).ok()?;
+        let bytes = |blocks: u64| blocks.saturating_mul(stat.fragment_size());
+        Some(FileSystem {
+            available_bytes: bytes(stat.blocks_available()),
+            capacity_bytes: bytes(stat.blocks()),
+            used_bytes: bytes(stat.blocks().saturating_sub(stat.blocks_free())),
+            inodes_free: stat.files_free(),
+            inodes: stat.files(),
+            inodes_used: stat.files().saturating_sub(stat.files_free()),
+        })
+    }
 }
 
 /// The time that the machine's processors have spent since the boot, in clock ticks.
@@ -97,39 +122,14 @@ pub fn tasks() -> Option<(u64, u64)> {
     Some((max_tasks, all.parse().ok()?))
 }
 
-/// The size of a file system, and how much of it is free.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
-pub struct Disk {
-    /// Size of the file system.
-    pub bytes: u64,
-    /// Bytes that can still be written.
-    pub free_bytes: u64,
-    /// Maximum number of files; 0 if the file system has no such limit.
-    pub inodes: u64,
-    /// Number of files that can still be created.
-    pub free_inodes: u64,
-}
-
-/// The size of the file system that contains `path`. `None` if it cannot be read.
-#[must_use]
-pub fn disk(path: &Path) -> Option<Disk> {
-    let stat = nix::sys::statvfs::statvfs(path).ok()?;
-    Some(Disk {
-        bytes: stat.blocks() * stat.fragment_size(),
-        free_bytes: stat.blocks_available() * stat.fragment_size(),
-        inodes: stat.files(),
-        free_inodes: stat.files_available(),
-    })
-}
-
 impl Machine {
     /// Reads the properties of this machine. `data_dir` is on the disk that pods use. `stated_allocatable` are the
     /// resources of `--allocatable`, by name.
     #[must_use]
     pub fn read(data_dir: &Path, stated_allocatable: BTreeMap<String, Quantity>) -> Self {
         let cpus = std::thread::available_parallelism().map_or(1, |count| i64::try_from(count.get()).unwrap_or(1));
-        let memory = meminfo_bytes("MemTotal");
-        let disk = disk(data_dir).unwrap_or_default().bytes;
+        let (memory, _) = memory();
+        let disk = FileSystem::of(data_dir).unwrap_or_default().capacity_bytes;
         let capacity = BTreeMap::from([
             ("cpu".to_owned(), Quantity::from_units(cpus)),
             ("memory".to_owned(), Quantity::from_size(memory)),
@@ -177,11 +177,7 @@ fn system_info() -> NodeSystemInfo {
             minipod_component_base::version::full().replace('+', ".")
         ),
         operating_system: "linux".to_owned(),
-        architecture: match std::env::consts::ARCH {
-            "x86_64" => "amd64".to_owned(),
-            "aarch64" => "arm64".to_owned(),
-            other => other.to_owned(),
-        },
+        architecture: minipod_component_base::version::architecture().to_owned(),
         ..NodeSystemInfo::default()
     }
 }

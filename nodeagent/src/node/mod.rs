@@ -6,6 +6,7 @@ pub mod allocatable;
 pub mod dns;
 pub mod gateway;
 mod health_ports;
+pub mod kernel_tables;
 pub mod local;
 pub mod machine;
 pub mod moving_addresses;
@@ -20,9 +21,4 @@ pub mod services;
 pub mod sleep;
 pub mod status;
 
-use std::sync::{Mutex, MutexGuard, PoisonError};
-
-/// Locks a value. A panic aborts the process, so the lock is never poisoned.
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
-}
+use minipod_component_base::lock;

@@ -9,7 +9,7 @@ use minipod_proto::node_loss::SHUTDOWN;
 use minipod_proto::quantity::Quantity;
 use minipod_proto::v1::{ContainerImage, Node, NodeAddress, NodeCondition, NodeSpec, NodeStatus, ObjectMeta, Taint};
 
-use super::machine::{Machine, disk, memory, tasks};
+use super::machine::{FileSystem, Machine, memory, tasks};
 use super::pressure::eviction::Conditions;
 use super::problems::Lack;
 use crate::api::time;
@@ -47,10 +47,10 @@ impl<'a> Measured<'a> {
     /// Measures the current values. Leaves `other_cluster` and `lack` empty, and `is_shutting_down` false.
     #[must_use]
     pub fn now(data_dir: &Path, (network_ready, reach): (bool, &'a Reachability), short: Conditions) -> Self {
-        let disk = disk(data_dir).unwrap_or_default();
+        let disk = FileSystem::of(data_dir).unwrap_or_default();
         Self {
             memory_available_bytes: memory().1,
-            disk_free_percent: disk.free_bytes * 100 / disk.bytes.max(1),
+            disk_free_percent: disk.available_bytes * 100 / disk.capacity_bytes.max(1),
             pids_free_percent: tasks()
                 .map_or(100, |(max_tasks, all)| max_tasks.saturating_sub(all) * 10 / max_tasks.max(1) * 10),
             network_ready,

@@ -9,9 +9,9 @@ use minipod_proto::Resource;
 
 use super::Pages;
 use crate::manifest::resources::{CPU_PERIOD_US, CgroupValues};
+use crate::node::kernel_tables::{Interface, Traffic};
+use crate::node::machine::FileSystem;
 use crate::stats::cgroup::{Details, Reader, Throttling};
-use crate::stats::disks::FileSystem;
-use crate::stats::kernel_tables::{Interface, Traffic};
 use crate::stats::node::{Interfaces, NodeStats, POD_INTERFACE, device_path};
 use crate::stats::pods::{self, CgroupStats};
 

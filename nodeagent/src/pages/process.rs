@@ -10,7 +10,7 @@ use nix::sys::resource::{Resource, getrlimit};
 use nix::time::{ClockId, clock_gettime};
 
 use super::Pages;
-use crate::stats::kernel_tables::numbers;
+use crate::node::kernel_tables::numbers;
 
 pub(super) fn add(page: &mut Exposition, pages: &Pages) {
     let info = &pages.host.node.machine.info;

@@ -11,9 +11,9 @@ use minipod_podshim::cgroup::Cgroups;
 use nix::fcntl::{OFlag, open};
 use nix::sys::stat::Mode;
 
-use super::kernel_tables::{DeviceIo, device_io, numbers};
 use super::open_files::OpenFiles;
 use crate::clock::boot_ms;
+use crate::node::kernel_tables::{DeviceIo, device_io, numbers};
 
 /// The kernel returns each of the files whole with one read if it fits. `memory.stat` has 2 KiB, and `io.stat` 100
 /// bytes for each device.

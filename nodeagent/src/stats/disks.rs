@@ -10,6 +10,7 @@ use minipod_proto::v1::{Pod, Volume};
 use serde::Serialize;
 
 use super::background::{Background, Timing};
+use crate::node::machine::FileSystem;
 use crate::node::pressure::disk_usage::{Usage, measure};
 use crate::paths::Paths;
 use crate::pod::state::PodStates;
@@ -22,44 +23,13 @@ const FILE_SYSTEMS: Timing =
 const DIRECTORIES: Timing =
     Timing { refresh: Duration::from_secs(60), patience: Duration::from_secs(1), expiry: Duration::from_secs(900) };
 
-/// The size and the use of a file system.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize)]
-#[serde(rename_all = "camelCase")]
-#[expect(missing_docs, reason = "the names of the kubelet's summary")]
-pub struct FileSystem {
-    pub available_bytes: u64,
-    pub capacity_bytes: u64,
-    pub used_bytes: u64,
-    pub inodes_free: u64,
-    pub inodes: u64,
-    pub inodes_used: u64,
-}
-
-impl FileSystem {
-    /// The file system of a directory. `None` for anything else, such as the device of a block volume. May hang.
-    #[must_use]
-    pub fn of(dir: &Path) -> Option<FileSystem> {
-        // The final slash makes the kernel refuse everything but a directory.
-        let stat = nix::sys::statvfs::statvfs(&dir.join("")).ok()?;
-        let bytes = |blocks: u64| blocks.saturating_mul(stat.fragment_size());
-        Some(FileSystem {
-            available_bytes: bytes(stat.blocks_available()),
-            capacity_bytes: bytes(stat.blocks()),
-            used_bytes: bytes(stat.blocks().saturating_sub(stat.blocks_free())),
-            inodes_free: stat.files_free(),
-            inodes: stat.files(),
-            inodes_used: stat.files().saturating_sub(stat.files_free()),
-        })
-    }
-
-    /// The same for a pod's link to a claim. A claim with an enforced size has the figures of its quota.
-    fn of_claim(link: &Path) -> Option<FileSystem> {
-        let whole = FileSystem::of(link)?;
-        let quota = link.read_link().ok().and_then(|dir| Quota::of_directory(&dir).ok()?);
-        let Some(Quota { used_bytes, limit_bytes }) = quota else { return Some(whole) };
-        let available_bytes = limit_bytes.saturating_sub(used_bytes);
-        Some(FileSystem { available_bytes, capacity_bytes: limit_bytes, used_bytes, ..whole })
-    }
+/// The file system behind a pod's link to a claim. A claim with an enforced size has the figures of its quota.
+fn claim_file_system(link: &Path) -> Option<FileSystem> {
+    let whole = FileSystem::of(link)?;
+    let quota = link.read_link().ok().and_then(|dir| Quota::of_directory(&dir).ok()?);
+    let Some(Quota { used_bytes, limit_bytes }) = quota else { return Some(whole) };
+    let available_bytes = limit_bytes.saturating_sub(used_bytes);
+    Some(FileSystem { available_bytes, capacity_bytes: limit_bytes, used_bytes, ..whole })
 }
 
 /// The name of a PersistentVolumeClaim.
@@ -98,7 +68,7 @@ impl Disks {
             for volume in &state.pod.spec().volumes {
                 if let Some(claim) = ClaimName::of(&state.pod, volume) {
                     let dir = paths.pod(&uid).volume(&volume.name);
-                    jobs.insert(claim, move || FileSystem::of_claim(&dir));
+                    jobs.insert(claim, move || claim_file_system(&dir));
                 }
             }
         }

@@ -3,7 +3,6 @@
 mod background;
 pub mod cgroup;
 pub mod disks;
-pub mod kernel_tables;
 pub mod node;
 pub mod open_files;
 pub mod pods;

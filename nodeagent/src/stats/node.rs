@@ -3,10 +3,10 @@
 use std::collections::BTreeMap;
 
 use super::cgroup::{Memory, Usage, from_ticks};
-use super::kernel_tables::{Interface, interface, numbers};
 use crate::clock::wall_ms;
 use crate::manifest::Uid;
 use crate::net::{is_veth_name, veth_names};
+use crate::node::kernel_tables::{Interface, interface, numbers};
 use crate::node::machine::CpuTimes;
 
 /// The use of the whole machine.

@@ -7,8 +7,8 @@ use minipod_podshim::cgroup::Cgroups;
 
 use super::background::{Background, Timing};
 use super::cgroup::{Details, Memory, Reader, Throttling, Usage};
-use super::disks::FileSystem;
-use super::kernel_tables::{DeviceIo, Interface, Traffic, device_io, interface, numbers};
+use crate::node::kernel_tables::{DeviceIo, Interface, Traffic, device_io, interface, numbers};
+use crate::node::machine::FileSystem;
 
 /// The same cgroup in both versions. Each line has a file's name and its lines.
 const VERSION_1: &str = "cpuacct.usage|3000000000

@@ -17,8 +17,9 @@ use minipod_proto::{Resource, node_loss};
 use nix::sys::resource::{Resource as Limit, getrlimit};
 use tonic::Status;
 
-use super::tunnel::Tunnel;
+use super::tunnel::{Tunnel, blocking};
 use crate::net::{NetError, Netns, Network};
+use crate::node::kernel_tables::numbers;
 use crate::node::policies::GATEWAY_UID;
 use crate::paths::Paths;
 use crate::pod::record;
@@ -51,8 +52,7 @@ pub(super) async fn send(
     network: Option<Arc<Network>>,
 ) -> Result<(), Status> {
     let network = network.ok_or_else(|| Status::failed_precondition("the pod network is not set up"))?;
-    let inspection = tokio::task::spawn_blocking(move || inspect(&paths, &cgroup_root, &network)).await;
-    let inspection = inspection.map_err(|_| Status::unavailable("the node's agent is ending"))?;
+    let inspection = blocking(move || inspect(&paths, &cgroup_root, &network)).await?;
     tunnel.send(Frame::Inspection(inspection.map_err(|error| Status::internal(chain(&error)))?)).await
 }
 
@@ -66,13 +66,12 @@ fn inspect(paths: &Paths, cgroup_root: &str, network: &Network) -> Result<NodeIn
     // The gateway has a cgroup and an address, but is no pod.
     found.0.remove(GATEWAY_UID);
     let status = fs::read_to_string("/proc/self/status").map_err(file_error("read", Path::new("/proc/self/status")))?;
-    let resident_kib =
-        status.lines().find_map(|line| line.strip_prefix("VmRSS:")?.split_whitespace().next()?.parse::<u64>().ok());
+    let [resident_kib] = numbers(&status, ["VmRSS:"]);
     Ok(NodeInspection {
         pods: found.0.into_values().collect(),
         descriptors: entries(Path::new("/proc/self/fd"))?.len() as u64,
         descriptor_limit: getrlimit(Limit::RLIMIT_NOFILE).map_or(0, |(soft, _)| soft),
-        memory_bytes: resident_kib.unwrap_or(0) << 10,
+        memory_bytes: resident_kib << 10,
     })
 }
 

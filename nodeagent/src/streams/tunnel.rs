@@ -57,3 +57,8 @@ impl Tunnel {
 pub(super) fn frame(content: Frame) -> TunnelFrame {
     TunnelFrame { frame: Some(content) }
 }
+
+/// Runs blocking work for a request in another thread.
+pub(super) async fn blocking<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> Result<T, Status> {
+    tokio::task::spawn_blocking(work).await.map_err(|_| Status::unavailable("the node's agent is ending"))
+}

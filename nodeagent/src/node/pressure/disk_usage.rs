@@ -4,7 +4,7 @@
 use std::collections::HashSet;
 use std::path::Path;
 
-use nix::dir::{Dir, Type};
+use nix::dir::Dir;
 use nix::fcntl::{AtFlags, OFlag};
 use nix::sys::stat::{Mode, SFlag, fstat, fstatat};
 
@@ -58,13 +58,8 @@ impl Walk {
     }
 
     fn descend(&mut self, mut dir: Dir, depth: usize) {
-        let names: Vec<(std::ffi::CString, Option<Type>)> = dir
-            .iter()
-            .flatten()
-            .filter(|entry| !matches!(entry.file_name().to_bytes(), b"." | b".."))
-            .map(|entry| (entry.file_name().to_owned(), entry.file_type()))
-            .collect();
-        for (name, _) in names {
+        let names: Vec<_> = dir.iter().flatten().map(|entry| entry.file_name().to_owned()).collect();
+        for name in names.iter().filter(|name| !matches!(name.to_bytes(), b"." | b"..")) {
             let Ok(stat) = fstatat(&dir, name.as_c_str(), AtFlags::AT_SYMLINK_NOFOLLOW) else { continue };
             if stat.st_dev != self.device {
                 continue;

@@ -13,9 +13,9 @@ use super::cpu_rates::{CpuRates, MIN_WINDOW};
 use crate::api::time;
 use crate::clock::{boot_ms, wall_ms};
 use crate::manifest::resources::CgroupValues;
+use crate::node::kernel_tables::Interface;
 use crate::node::machine;
 use crate::stats::cgroup::Reader;
-use crate::stats::kernel_tables::Interface;
 use crate::stats::node::{Interfaces, NodeStats, POD_INTERFACE};
 use crate::stats::pods::{self, CgroupStats, PodStats};
 

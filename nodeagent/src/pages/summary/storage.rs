@@ -7,11 +7,12 @@ use minipod_proto::v1;
 use super::types::{Fs, Runtime, Summary, Volume};
 use crate::api::time;
 use crate::clock::wall_ms;
+use crate::node::machine::FileSystem;
 use crate::node::pressure::disk_limits::is_disk;
 use crate::node::pressure::disk_usage::Usage;
 use crate::pages::Pages;
 use crate::paths::Paths;
-use crate::stats::disks::{ClaimName, FileSystem};
+use crate::stats::disks::ClaimName;
 use crate::stats::pods::PodStats;
 use crate::volumes::projection::is_projection;
 

@@ -3,7 +3,8 @@
 use minipod_proto::v1::Time;
 use serde::Serialize;
 
-use crate::stats::disks::{ClaimName, FileSystem};
+use crate::node::machine::FileSystem;
+use crate::stats::disks::ClaimName;
 
 #[derive(Serialize)]
 pub(super) struct Summary {
