@@ -23,14 +23,14 @@ use serde_json::{Value, json};
 use sha2::{Digest as _, Sha256};
 use tar::{Builder, EntryType, Header};
 
+use super::archive::blob_name;
 use super::error::io_error;
 use super::record::architecture;
 use super::tree::{is_image_xattr, join};
+use super::unpack::{OPAQUE, WHITEOUT};
 use super::{Digest, ImageError, ImageRecord, Reference};
 
 const BLOCK: usize = 512;
-const OPAQUE: &[u8] = b".wh..wh..opq";
-const WHITEOUT: &[u8] = b".wh.";
 /// Bytes that a tar header has for a path or a link's target. A longer path or target goes into a pax record before the
 /// header.
 const HEADER_PATH_BYTES: usize = 100;
@@ -81,7 +81,7 @@ pub(super) fn save(images: &[ImageToSave<'_>], out: &mut impl Write) -> Result<(
                 }
             };
             descriptors.push(descriptor("application/vnd.oci.image.layer.v1.tar", &digest, bytes));
-            paths.push(blob_path(&digest));
+            paths.push(blob_name(&digest));
             diff_ids.push(digest.as_str().to_owned());
             blobs.insert(digest, (bytes, Blob::Layer(layer)));
         }
@@ -104,7 +104,7 @@ pub(super) fn save(images: &[ImageToSave<'_>], out: &mut impl Write) -> Result<(
         if names.is_empty() {
             manifests.push(of_image);
         }
-        docker.push(json!({"Config": blob_path(&config), "RepoTags": names, "Layers": paths}));
+        docker.push(json!({"Config": blob_name(&config), "RepoTags": names, "Layers": paths}));
     }
     let index =
         json!({"schemaVersion": 2, "mediaType": "application/vnd.oci.image.index.v1+json", "manifests": manifests});
@@ -117,7 +117,7 @@ pub(super) fn save(images: &[ImageToSave<'_>], out: &mut impl Write) -> Result<(
         write_file(out, name, &Blob::Text(text.clone().into_bytes()), text.len() as u64, None)?;
     }
     for (digest, (bytes, blob)) in &blobs {
-        write_file(out, &blob_path(digest), blob, *bytes, Some(digest))?;
+        write_file(out, &blob_name(digest), blob, *bytes, Some(digest))?;
     }
     out.write_all(&[0; 2 * BLOCK]).and_then(|()| out.flush()).map_err(ImageError::Archive)
 }
@@ -137,10 +137,6 @@ fn add_blob(blobs: &mut Blobs<'_>, value: &Value) -> (Digest, u64) {
 enum Blob<'a> {
     Text(Vec<u8>),
     Layer(&'a Path),
-}
-
-fn blob_path(digest: &Digest) -> String {
-    format!("blobs/sha256/{}", digest.hex())
 }
 
 fn descriptor(media_type: &str, digest: &Digest, bytes: u64) -> Value {

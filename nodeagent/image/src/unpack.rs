@@ -27,8 +27,8 @@ use super::tree::{Dir, EntryKind, Meta, is_image_xattr, join, set_file_meta};
 use super::{Digest, ImageError, zstd};
 
 const GZIP: [u8; 2] = [0x1f, 0x8b];
-const WHITEOUT: &[u8] = b".wh.";
-const OPAQUE: &[u8] = b".wh..wh..opq";
+pub(super) const WHITEOUT: &[u8] = b".wh.";
+pub(super) const OPAQUE: &[u8] = b".wh..wh..opq";
 /// Prefix of the metadata files of aufs, a file system that old versions of docker used. They mean nothing to
 /// overlayfs.
 const AUFS: &[u8] = b".wh..wh.";

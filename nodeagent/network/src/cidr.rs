@@ -25,7 +25,7 @@ impl Cidr {
     /// The last address of the range.
     #[must_use]
     pub fn last(self) -> Ipv4Addr {
-        self.nth(u32::MAX.checked_shr(self.prefix.into()).unwrap_or(0))
+        self.nth(host_bits(self.prefix))
     }
 
     /// Whether the range contains the address.

@@ -38,18 +38,10 @@ pub(super) struct VethPair<'a> {
 /// Makes a veth pair: one end in the pod's namespace, the other one on the bridge. The pod's end cannot be brought up
 /// in the same request: the kernel (`veth_open`) refuses that with ENOTCONN until the pair is complete.
 pub(super) fn create_pair(pair: &VethPair<'_>, netns: &Netns) -> RouteNetlinkMessage {
-    let mut peer = LinkMessage::default();
-    peer.attributes = vec![
-        LinkAttribute::IfName(pair.pod_name.to_owned()),
-        LinkAttribute::Address(pair.pod_mac.to_vec()),
-        LinkAttribute::NetNsFd(netns.as_fd().as_raw_fd()),
-    ];
-    let mut host = up(LinkMessage::default());
-    host.attributes = vec![
-        LinkAttribute::IfName(pair.host_name.to_owned()),
-        LinkAttribute::Controller(pair.bridge_index),
-        LinkAttribute::Group(pair.host_group),
-    ];
+    let namespace = LinkAttribute::NetNsFd(netns.as_fd().as_raw_fd());
+    let mut peer = named(pair.pod_name, [LinkAttribute::Address(pair.pod_mac.to_vec()), namespace]);
+    let bridge = LinkAttribute::Controller(pair.bridge_index);
+    let mut host = up(named(pair.host_name, [bridge, LinkAttribute::Group(pair.host_group)]));
     if let Some(mtu) = pair.mtu {
         peer.attributes.push(LinkAttribute::Mtu(mtu));
         host.attributes.push(LinkAttribute::Mtu(mtu));
@@ -63,25 +55,16 @@ pub(super) fn create_pair(pair: &VethPair<'_>, netns: &Netns) -> RouteNetlinkMes
 
 /// Makes a bridge with a fixed MAC address. Otherwise the address would change when pods come and go.
 pub(super) fn create_bridge(name: &str, mac: [u8; 6]) -> RouteNetlinkMessage {
-    let mut link = up(LinkMessage::default());
-    link.attributes = vec![
-        LinkAttribute::IfName(name.to_owned()),
-        LinkAttribute::Address(mac.to_vec()),
-        LinkAttribute::LinkInfo(vec![LinkInfo::Kind(InfoKind::Bridge)]),
-    ];
-    RouteNetlinkMessage::NewLink(link)
+    let kind = LinkAttribute::LinkInfo(vec![LinkInfo::Kind(InfoKind::Bridge)]);
+    RouteNetlinkMessage::NewLink(up(named(name, [LinkAttribute::Address(mac.to_vec()), kind])))
 }
 
 /// Makes the VXLAN device of the tunnel. The route of a packet tells the device to which node to send it.
 pub(super) fn create_tunnel(name: &str, port: u16) -> RouteNetlinkMessage {
-    let mut link = up(LinkMessage::default());
     let options =
         vec![InfoVxlan::CollectMetadata(true), InfoVxlan::Gpe, InfoVxlan::Port(port), InfoVxlan::Learning(false)];
-    link.attributes = vec![
-        LinkAttribute::IfName(name.to_owned()),
-        LinkAttribute::LinkInfo(vec![LinkInfo::Kind(InfoKind::Vxlan), LinkInfo::Data(InfoData::Vxlan(options))]),
-    ];
-    RouteNetlinkMessage::NewLink(link)
+    let info = vec![LinkInfo::Kind(InfoKind::Vxlan), LinkInfo::Data(InfoData::Vxlan(options))];
+    RouteNetlinkMessage::NewLink(up(named(name, [LinkAttribute::LinkInfo(info)])))
 }
 
 /// Sets the MTU of a link, in bytes.
@@ -94,37 +77,27 @@ pub(super) fn set_mtu(index: u32, mtu: u32) -> RouteNetlinkMessage {
 
 /// Sets the alias of a link, which says to which pod it belongs.
 pub(super) fn set_alias(name: &str, alias: &str) -> RouteNetlinkMessage {
-    let mut link = LinkMessage::default();
-    link.attributes = vec![LinkAttribute::IfName(name.to_owned()), LinkAttribute::IfAlias(alias.to_owned())];
-    RouteNetlinkMessage::SetLink(link)
+    RouteNetlinkMessage::SetLink(named(name, [LinkAttribute::IfAlias(alias.to_owned())]))
 }
 
 /// Puts a link into a group, which packet rules can test.
 pub(super) fn set_group(name: &str, group: u32) -> RouteNetlinkMessage {
-    let mut link = LinkMessage::default();
-    link.attributes = vec![LinkAttribute::IfName(name.to_owned()), LinkAttribute::Group(group)];
-    RouteNetlinkMessage::SetLink(link)
+    RouteNetlinkMessage::SetLink(named(name, [LinkAttribute::Group(group)]))
 }
 
 /// Keeps the kernel from giving a link an IPv6 address. The pod network needs none, and the bridge would carry the
 /// announcement of each new address to all pods of the node. Fails with EAFNOSUPPORT if the kernel has no IPv6.
 pub(super) fn set_no_link_local(name: &str) -> RouteNetlinkMessage {
-    let mut link = LinkMessage::default();
     let none = AfSpecUnspec::Inet6(vec![AfSpecInet6::AddrGenMode(In6AddrGenMode::None)]);
-    link.attributes = vec![LinkAttribute::IfName(name.to_owned()), LinkAttribute::AfSpecUnspec(vec![none])];
-    RouteNetlinkMessage::SetLink(link)
+    RouteNetlinkMessage::SetLink(named(name, [LinkAttribute::AfSpecUnspec(vec![none])]))
 }
 
 /// Lets the bridge send a frame back to the link that it came from. A pod that connects to itself through a Service or a
 /// port of the node needs this: with br_netfilter, the bridge itself sends these packets back.
 pub(super) fn set_hairpin(name: &str) -> RouteNetlinkMessage {
-    let mut link = LinkMessage::default();
     let port = InfoPortData::BridgePort(vec![InfoBridgePort::HairpinMode(true)]);
-    link.attributes = vec![
-        LinkAttribute::IfName(name.to_owned()),
-        LinkAttribute::LinkInfo(vec![LinkInfo::PortKind(InfoPortKind::Bridge), LinkInfo::PortData(port)]),
-    ];
-    RouteNetlinkMessage::NewLink(link)
+    let info = vec![LinkInfo::PortKind(InfoPortKind::Bridge), LinkInfo::PortData(port)];
+    RouteNetlinkMessage::NewLink(named(name, [LinkAttribute::LinkInfo(info)]))
 }
 
 /// Brings a link up.
@@ -136,9 +109,7 @@ pub(super) fn set_up(index: u32) -> RouteNetlinkMessage {
 
 /// Asks for one link.
 pub(super) fn link_named(name: &str) -> RouteNetlinkMessage {
-    let mut link = LinkMessage::default();
-    link.attributes = vec![LinkAttribute::IfName(name.to_owned())];
-    RouteNetlinkMessage::GetLink(link)
+    RouteNetlinkMessage::GetLink(named(name, []))
 }
 
 /// Asks for all links.
@@ -403,6 +374,13 @@ impl Link {
 fn port(info: &LinkInfo) -> Option<u16> {
     let LinkInfo::Data(InfoData::Vxlan(options)) = info else { return None };
     options.iter().find_map(|attribute| if let InfoVxlan::Port(port) = attribute { Some(*port) } else { None })
+}
+
+fn named(name: &str, attributes: impl IntoIterator<Item = LinkAttribute>) -> LinkMessage {
+    let mut link = LinkMessage::default();
+    link.attributes.push(LinkAttribute::IfName(name.to_owned()));
+    link.attributes.extend(attributes);
+    link
 }
 
 fn up(mut link: LinkMessage) -> LinkMessage {

@@ -158,21 +158,16 @@ impl Sessions {
             if error.is_node_removed() {
                 handler.node_removed().await;
             }
+            let text = format!("{server}: {}", crate::report::chain(&error));
             match error {
                 SessionError::Accepted => continue,
                 // `Membership` has logged this already.
-                SessionError::OtherCluster => {
-                    sleep(rotation.leave(began.elapsed() > LONG_SESSION)).await;
-                    continue;
+                SessionError::OtherCluster => {}
+                _ if text == last_error => tracing::debug!(error = %text, "session ended"),
+                _ => {
+                    tracing::warn!(error = %text, "no session with the API server: it is tried again, pods run on");
+                    last_error = text;
                 }
-                _ => {}
-            }
-            let text = format!("{server}: {}", crate::report::chain(&error));
-            if text == last_error {
-                tracing::debug!(error = %text, "session ended");
-            } else {
-                tracing::warn!(error = %text, "no session with the API server: it is tried again, pods run on");
-                last_error = text;
             }
             sleep(rotation.leave(began.elapsed() > LONG_SESSION)).await;
         }

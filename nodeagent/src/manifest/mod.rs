@@ -7,8 +7,6 @@ use std::borrow::Cow;
 
 use minipod_proto::v1::{Container, Pod};
 
-/// Kubernetes' default for terminationGracePeriodSeconds.
-pub const DEFAULT_GRACE_S: i64 = 30;
 /// Pods with this priority or a higher one are critical (Kubernetes' system classes). The agent never evicts them.
 pub const CRITICAL_PRIORITY: i32 = 2_000_000_000;
 /// The longest grace period is a hundred years. With a longer one, the time of its end could overflow.
@@ -46,18 +44,11 @@ pub fn key_of(pod: &Pod) -> (String, String) {
     pod.metadata.as_ref().map_or_else(Default::default, |meta| (meta.namespace.clone(), meta.name.clone()))
 }
 
-/// The init container, sidecar or app container with this name.
-#[must_use]
-pub fn find_container<'a>(pod: &'a Pod, name: &str) -> Option<&'a Container> {
-    let spec = pod.spec.as_ref()?;
-    spec.init_containers.iter().chain(&spec.containers).find(|container| container.name == name)
-}
-
 /// Any container with this name, including debug containers.
 #[must_use]
 pub fn any_container<'a>(pod: &'a Pod, name: &str) -> Option<Cow<'a, Container>> {
     let debug = || Some(Cow::Owned(pod.spec.as_ref()?.ephemeral_container(name)?.as_container()));
-    find_container(pod, name).map(Cow::Borrowed).or_else(debug)
+    pod.spec().container(name).map(Cow::Borrowed).or_else(debug)
 }
 
 /// Converts a grace period of the API to milliseconds. A negative one counts as one second.

@@ -3,11 +3,11 @@
 
 use std::sync::Arc;
 
-use minipod_proto::resize;
 use minipod_proto::v1::{Container, ContainerRestartRule, Lifecycle, Pod, PodHelper, PodSpec};
+use minipod_proto::{DEFAULT_GRACE_SECONDS, resize};
 
 use crate::manifest::resources::Resources;
-use crate::manifest::{DEFAULT_GRACE_S, find_container, grace_ms, key_of};
+use crate::manifest::{grace_ms, key_of};
 use crate::pod::plan::model::{
     ContainerSpecView, Gates, HelperView, Kind, PodSpecView, ResizePolicy, RestartPolicy, RestartRule,
 };
@@ -50,7 +50,7 @@ pub fn pod_spec_view(pod: &Pod) -> PodSpecView {
         display_name: format!("{namespace}/{name}"),
         containers: init.chain(apps).chain(debug).collect(),
         restart,
-        grace_ms: grace_ms(spec.termination_grace_period_seconds.unwrap_or(DEFAULT_GRACE_S)),
+        grace_ms: grace_ms(spec.termination_grace_period_seconds.unwrap_or(DEFAULT_GRACE_SECONDS)),
         deletion: None,
         deadline_ms: None,
         evicted: None,
@@ -74,7 +74,7 @@ pub fn granted(pod: Arc<Pod>, former: Option<&Pod>) -> Arc<Pod> {
     let spec = granted.spec_mut();
     let own = spec.init_containers.iter_mut().filter(|container| pod.spec().helper_run_as(&container.name).is_none());
     for container in own.chain(&mut spec.containers) {
-        let before = former.and_then(|former| find_container(former, &container.name));
+        let before = former.and_then(|former| former.spec().container(&container.name));
         match before {
             Some(before) => container.resources.clone_from(&before.resources),
             None => container.resources = resize::granted(&pod, &container.name).or(container.resources.take()),

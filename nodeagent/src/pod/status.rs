@@ -14,7 +14,7 @@ use minipod_proto::v1::{
 };
 
 use crate::api::time;
-use crate::manifest::{any_container, find_container};
+use crate::manifest::any_container;
 use crate::pod::container::process::signal_name;
 use crate::pod::plan::model::{Ended, Kind, REPLACED};
 use crate::pod::plan::view::{ConditionView, ContainerView, PodView, StateView};
@@ -113,7 +113,7 @@ fn with_time(status: &PodHelperStatus, previous: &PodStatus, now_wall_ms: u64) -
 
 fn with_image(mut status: PodHelperStatus, pod: &Pod, facts: &StatusFacts) -> PodHelperStatus {
     let found = facts.containers.get(&status.run_name).and_then(|facts| facts.image.clone());
-    let container = find_container(pod, &status.run_name);
+    let container = pod.spec().container(&status.run_name);
     status.image = found.zip(container).map(|(found, it)| PinnedImage { name: it.image.clone(), ..found });
     status
 }
@@ -195,7 +195,7 @@ fn container_status(pod: &Pod, view: &ContainerView, facts: &StatusFacts) -> Con
     // Clients expect `resources` in the status of a running container, even if it is empty.
     let none = ResourceRequirements::default();
     let is_running = matches!(view.state, StateView::Running { .. });
-    let stated = find_container(pod, &view.name).and_then(|it| it.resources.as_ref().or(is_running.then_some(&none)));
+    let stated = pod.spec().container(&view.name).and_then(|it| it.resources.as_ref().or(is_running.then_some(&none)));
     let process = container_facts.and_then(|container_facts| container_facts.process.as_deref());
     let ran = view.last.is_some() || !matches!(view.state, StateView::Waiting { .. });
     ContainerStatus {

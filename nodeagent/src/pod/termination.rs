@@ -40,10 +40,7 @@ fn fallback(raw: &str) -> String {
             }
         }
     }
-    let mut from = text.len().saturating_sub(MAX_FALLBACK_BYTES);
-    while !text.is_char_boundary(from) {
-        from += 1;
-    }
+    let from = text.ceil_char_boundary(text.len().saturating_sub(MAX_FALLBACK_BYTES));
     text.split_off(from)
 }
 

@@ -86,27 +86,20 @@ fn to_node_identity(users: Option<IdRange>, identity: Identity) -> Result<Identi
 
 /// Converts an entry's owner from the node's id to the id that the container sees.
 fn owner_to_container(users: Option<IdRange>, part: Part) -> Part {
-    match (users, part) {
-        (Some(users), Part::Entry(mut entry)) => {
-            let inside = |id: u32| users.inside(id).unwrap_or(NOBODY);
-            (entry.uid, entry.gid) = (inside(entry.uid), inside(entry.gid));
-            Part::Entry(entry)
-        }
-        (_, part) => part,
-    }
+    convert_owner(users, part, |users, id| users.inside(id).unwrap_or(NOBODY))
 }
 
 /// Converts an entry's owner from the id that the container sees to the node's id. An id outside of the pod's range
 /// becomes `NOBODY`.
 fn owner_to_node(users: Option<IdRange>, part: Part) -> Part {
-    match (users, part) {
-        (Some(users), Part::Entry(mut entry)) => {
-            let outside = |id: u32| users.outside(id).unwrap_or(users.first.saturating_add(NOBODY));
-            (entry.uid, entry.gid) = (outside(entry.uid), outside(entry.gid));
-            Part::Entry(entry)
-        }
-        (_, part) => part,
+    convert_owner(users, part, |users, id| users.outside(id).unwrap_or(users.first.saturating_add(NOBODY)))
+}
+
+fn convert_owner(users: Option<IdRange>, mut part: Part, convert: fn(IdRange, u32) -> u32) -> Part {
+    if let (Some(users), Part::Entry(entry)) = (users, &mut part) {
+        (entry.uid, entry.gid) = (convert(users, entry.uid), convert(users, entry.gid));
     }
+    part
 }
 
 /// Runs `work` on a separate thread that accesses files as `identity`.

@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use minipod_component_base::blocking_pipe::Writer;
 use minipod_proto::claim_work::WantedImage;
 use minipod_proto::v1::tunnel_frame::Frame;
 use minipod_proto::v1::{
@@ -207,34 +208,20 @@ fn pull_status(error: &PullError) -> Status {
     }
 }
 
-/// A writer that puts an archive into frames of a tunnel. It blocks while the tunnel's queue is full.
-struct PieceWriter(mpsc::Sender<Vec<u8>>);
-
-impl std::io::Write for PieceWriter {
-    fn write(&mut self, bytes: &[u8]) -> std::io::Result<usize> {
-        let broken_pipe = |_| std::io::Error::from(std::io::ErrorKind::BrokenPipe);
-        self.0.blocking_send(bytes.to_vec()).map_err(broken_pipe)?;
-        Ok(bytes.len())
-    }
-
-    fn flush(&mut self) -> std::io::Result<()> {
-        Ok(())
-    }
-}
-
 /// Sends images as one tar file.
 pub async fn save(images: &Images, tunnel: &mut Tunnel, request: ImageSaveRequest) -> Result<(), Status> {
-    let (sender, mut pieces) = mpsc::channel(FRAME_QUEUE);
+    let (messages, mut pieces) = mpsc::channel(FRAME_QUEUE);
+    let writer = Writer { messages, wrap: Frame::Data, piece_bytes: PIECE_BYTES };
     let store = images.store.clone();
     let wanted = if request.images.is_empty() { vec![request.image] } else { request.images };
     let save = tokio::task::spawn_blocking(move || {
-        store.save(&wanted, &mut std::io::BufWriter::with_capacity(PIECE_BYTES, PieceWriter(sender)))
+        store.save(&wanted, &mut std::io::BufWriter::with_capacity(PIECE_BYTES, writer))
     });
     loop {
         tokio::select! {
             // Cancel safe: the next piece stays in the channel.
             piece = pieces.recv() => match piece {
-                Some(piece) => tunnel.send(Frame::Data(piece.into())).await?,
+                Some(piece) => tunnel.send(piece).await?,
                 None => break,
             },
             // Cancel safe: the user sends nothing more, so this branch only notices when the user is gone.

@@ -36,7 +36,7 @@ use crate::pod::state::{PodState, PodStates};
 use crate::security::Security;
 use crate::volumes::claims;
 use limits::{Kind, party_of};
-use tunnel::Tunnel;
+use tunnel::{Tunnel, blocking};
 
 pub use limits::StreamLimits;
 
@@ -204,28 +204,22 @@ impl Streams {
 
     async fn send_use(&self, tunnel: &mut Tunnel, uid: &str) -> Result<(), Status> {
         let (sleep, uid) = (Arc::clone(&self.sleep), uid.to_owned());
-        let found = tokio::task::spawn_blocking(move || sleep.use_of(&uid)).await;
-        let found = found.map_err(|_| Status::unavailable("the node's agent is ending"))?;
+        let found = blocking(move || sleep.use_of(&uid)).await?;
         let found = found.map_err(|error| Status::internal(format!("read the clients of the pod: {error}")))?;
         tunnel.send(Frame::PodUse(found)).await
     }
 
     async fn list_claims(&self, tunnel: &mut Tunnel) -> Result<(), Status> {
         let dir = self.paths.claims();
-        let listed = tokio::task::spawn_blocking(move || claims::list(&dir)).await;
-        let listed = listed.map_err(|_| Status::unavailable("the node's agent is ending"))?;
+        let listed = blocking(move || claims::list(&dir)).await?;
         let directories = listed.map_err(|error| Status::internal(crate::report::chain(&error)))?;
         tunnel.send(Frame::ClaimDirectories(directories)).await
     }
 
     async fn remove_claim(&self, request: ClaimRemoveRequest) -> Result<(), Status> {
         let paths = self.paths.clone();
-        let removed = tokio::task::spawn_blocking(move || claims::remove(&paths, &request)).await;
-        match removed {
-            Ok(Ok(())) => Ok(()),
-            Ok(Err(error)) => Err(Status::failed_precondition(crate::report::chain(&error))),
-            Err(_) => Err(Status::unavailable("the node's agent is ending")),
-        }
+        let removed = blocking(move || claims::remove(&paths, &request)).await?;
+        removed.map_err(|error| Status::failed_precondition(crate::report::chain(&error)))
     }
 
     /// The pod's uid and its state. Waits until the agent knows the state.

@@ -8,7 +8,7 @@ use minipod_proto::v1::tunnel_frame::Frame;
 use prost::bytes::Bytes;
 use tonic::Status;
 
-use super::tunnel::Tunnel;
+use super::tunnel::{Tunnel, blocking};
 use crate::node::gateway;
 use crate::pages::Pages;
 use crate::paths::Paths;
@@ -22,8 +22,7 @@ pub(super) async fn send(tunnel: &Tunnel, pages: &Arc<Pages>, request: &NodePage
 }
 
 pub(super) async fn ask_gateway(tunnel: &Tunnel, paths: Paths, question: Bytes) -> Result<(), Status> {
-    let answer = tokio::task::spawn_blocking(move || gateway::ask(&paths, &question)).await;
-    let answer = answer.map_err(|_| Status::unavailable("the node's agent is ending"))?;
+    let answer = blocking(move || gateway::ask(&paths, &question)).await?;
     let answer = answer.map_err(|error| Status::unavailable(format!("the node's gateway does not answer: {error}")))?;
     send_content(tunnel, &answer).await
 }

@@ -10,7 +10,7 @@ use minipod_proto::v1::tunnel_frame::Frame;
 use minipod_proto::v1::{Amounts, ContainerUsage, CpuCounter, MeasureRequest, NodeUsage};
 use tonic::Status;
 
-use super::tunnel::Tunnel;
+use super::tunnel::{Tunnel, blocking};
 use crate::manifest::Uid;
 use crate::manifest::helpers::public_name;
 use crate::node::machine::{self, CpuTimes};
@@ -49,8 +49,7 @@ pub(super) async fn send(
             ));
         }
     }
-    let usage = tokio::task::spawn_blocking(move || measure(containers)).await;
-    tunnel.send(Frame::Usage(usage.map_err(|_| Status::unavailable("the node's agent is ending"))?)).await
+    tunnel.send(Frame::Usage(blocking(move || measure(containers)).await?)).await
 }
 
 fn measure(containers: Vec<(ContainerUsage, Group)>) -> NodeUsage {

@@ -9,7 +9,6 @@ use minipod_proto::v1::{DownwardApiVolumeFile, KeyToPath, Pod, Volume};
 
 use super::publish::{File, Files};
 use crate::api::sources::KnownObjects;
-use crate::manifest::find_container;
 use crate::pod_facts::{PodFacts, field_ref, resource_field_ref};
 
 const DEFAULT_MODE: i32 = 0o644;
@@ -167,7 +166,7 @@ fn downward_files(
         let (field, value) = if let Some(field) = &item.field_ref {
             (&field.field_path, pod_field(pod, &field.field_path, facts))
         } else if let Some(resource) = &item.resource_field_ref {
-            let container = find_container(pod, &resource.container_name);
+            let container = pod.spec().container(&resource.container_name);
             let value = container.and_then(|container| {
                 let whose = (pod.spec(), container);
                 resource_field_ref(whose, &resource.resource, &resource.divisor, &facts.allocatable)

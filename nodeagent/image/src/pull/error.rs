@@ -1,5 +1,7 @@
 //! The errors of a pull.
 
+use minipod_component_base::report::chain;
+
 use crate::ImageError;
 use crate::registry::RegistryError;
 
@@ -40,7 +42,7 @@ pub enum PullError {
         source: RegistryError,
     },
     /// The pull failed at all mirrors, and then at the registry itself.
-    #[error("{}; its mirrors have failed before: {mirrors}", with_causes(own))]
+    #[error("{}; its mirrors have failed before: {mirrors}", chain(own))]
     Mirrored {
         /// The error of the registry itself.
         own: Box<PullError>,
@@ -73,10 +75,6 @@ impl PullError {
             own => own,
         }
     }
-}
-
-fn with_causes(error: &PullError) -> String {
-    minipod_component_base::report::chain(error)
 }
 
 fn helper_hint(helper: Option<&str>) -> String {

@@ -11,6 +11,7 @@ use std::net::Ipv4Addr;
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
+use minipod_proto::Resource;
 use minipod_proto::policies::Members;
 use minipod_proto::v1::{NetworkRules, ObjectMeta, Pod};
 use tokio::sync::Notify;
@@ -123,7 +124,7 @@ impl NodePolicies {
 
     /// Takes the API server's list of all pods of this node.
     pub fn note_snapshot(&self, pods: &[Pod]) {
-        let uids: HashSet<&str> = pods.iter().map(uid_of).chain([GATEWAY_UID]).collect();
+        let uids: HashSet<&str> = pods.iter().map(Pod::uid).chain([GATEWAY_UID]).collect();
         let mut state = self.state();
         state.known.note_gone(|uid| !uids.contains(uid));
         // An API server that has policies sends them before the pods.
@@ -167,7 +168,7 @@ impl NodePolicies {
     /// The reason why the pod has to wait.
     pub fn admit(&self, network: &Network, pod: &Pod, address: Ipv4Addr) -> Result<(), String> {
         let mut state = self.state();
-        let is_new = state.known.address(uid_of(pod)) != Some(address);
+        let is_new = state.known.address(pod.uid()) != Some(address);
         if is_new && state.knowledge == Knowledge::Lost {
             return Err("the node has lost its copy of the NetworkPolicies, and waits for an API server".to_owned());
         }
@@ -257,17 +258,13 @@ impl NodePolicies {
             && let Some(network) = self.network.now()
         {
             for pod in mem::take(&mut state.adopted) {
-                if let Some(address) = network.address(uid_of(&pod)) {
+                if let Some(address) = network.address(pod.uid()) {
                     state.known.place(&pod, address);
                 }
             }
         }
         state
     }
-}
-
-fn uid_of(pod: &Pod) -> &str {
-    pod.metadata.as_ref().map_or("", |meta| &meta.uid)
 }
 
 #[cfg(test)]

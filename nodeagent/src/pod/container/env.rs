@@ -3,7 +3,6 @@
 //! earlier one.
 
 use std::collections::{BTreeMap, HashMap};
-use std::net::SocketAddrV4;
 
 use minipod_proto::references::Reference;
 use minipod_proto::v1::{Container, EnvVarSource, FileKeySelector, Pod};
@@ -11,7 +10,6 @@ use minipod_proto::v1::{Container, EnvVarSource, FileKeySelector, Pod};
 use super::expand::expand;
 use super::{ConfigError, env_file, service_links};
 use crate::api::sources::KnownObjects;
-use crate::manifest::find_container;
 use crate::pod_facts::{PodFacts, field_ref, resource_field_ref};
 
 /// The PATH of a container if neither the image nor the manifest sets one.
@@ -57,10 +55,8 @@ pub fn environment(
     for (name, value) in &facts.device_variables {
         set(name, value.clone());
     }
-    // No Service may replace the variables of the API, so those come later.
-    let links = facts.services.iter().flat_map(|service| service_links::variables(service));
-    let addresses = links.chain(facts.api.into_iter().flat_map(api_variables));
-    for (name, value) in addresses.chain(from_sources(container, &facts.sources)?) {
+    let addresses = service_links::variables(&facts.services, facts.api);
+    for (name, value) in addresses.into_iter().chain(from_sources(container, &facts.sources)?) {
         set(&name, value.clone());
         out.own.insert(name, value);
     }
@@ -79,22 +75,6 @@ pub fn environment(
     Ok(out)
 }
 
-/// The variables by which Kubernetes' client libraries find the API.
-fn api_variables(address: SocketAddrV4) -> [(String, String); 8] {
-    let (host, port, url) = (address.ip().to_string(), address.port().to_string(), format!("tcp://{address}"));
-    let variable = |name: &str, value: &str| (format!("KUBERNETES_{name}"), value.to_owned());
-    [
-        variable("SERVICE_HOST", &host),
-        variable("SERVICE_PORT", &port),
-        variable("SERVICE_PORT_HTTPS", &port),
-        variable("PORT", &url),
-        variable(&format!("PORT_{port}_TCP"), &url),
-        variable(&format!("PORT_{port}_TCP_PROTO"), "tcp"),
-        variable(&format!("PORT_{port}_TCP_PORT"), &port),
-        variable(&format!("PORT_{port}_TCP_ADDR"), &host),
-    ]
-}
-
 fn resolve_value_from(
     pod: &Pod,
     container: &Container,
@@ -109,7 +89,7 @@ fn resolve_value_from(
     }
     if let Some(field) = &source.resource_field_ref {
         let other =
-            if field.container_name.is_empty() { Some(container) } else { find_container(pod, &field.container_name) };
+            if field.container_name.is_empty() { Some(container) } else { pod.spec().container(&field.container_name) };
         return other
             .and_then(|other| {
                 resource_field_ref((pod.spec(), other), &field.resource, &field.divisor, &facts.allocatable)

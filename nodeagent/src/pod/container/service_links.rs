@@ -1,15 +1,28 @@
 //! The environment variables that name the address of a Service, such as `REDIS_SERVICE_HOST` and `REDIS_PORT`.
 
-use minipod_proto::v1::ServiceRoute;
+use std::net::SocketAddrV4;
+use std::sync::Arc;
+
+use minipod_proto::v1::{ServiceRoute, service_route::Port};
 
 /// The Service of the API. Pods get its variables only if they can reach the API, and in every namespace.
 const API_SERVICE: &str = "default/kubernetes";
 
+/// The variables of `services`, and those by which Kubernetes' client libraries find the API at the address `api`.
+pub(super) fn variables(services: &[Arc<ServiceRoute>], api: Option<SocketAddrV4>) -> Vec<(String, String)> {
+    let api = api.map(|address| ServiceRoute {
+        key: API_SERVICE.into(),
+        cluster_ip: address.ip().to_string(),
+        ports: vec![Port { name: "https".into(), protocol: "TCP".into(), port: address.port().into(), node_port: 0 }],
+        ..ServiceRoute::default()
+    });
+    let others = services.iter().map(Arc::as_ref).filter(|service| service.key != API_SERVICE);
+    // No Service may replace the variables of the API, so those come later.
+    others.chain(&api).flat_map(of_service).collect()
+}
+
 /// The variables of one Service. A Service without a cluster IP has none.
-pub(super) fn variables(service: &ServiceRoute) -> Vec<(String, String)> {
-    if service.key == API_SERVICE {
-        return Vec::new();
-    }
+fn of_service(service: &ServiceRoute) -> Vec<(String, String)> {
     let host = &service.cluster_ip;
     let Some(first) = service.ports.first().filter(|_| !matches!(host.as_str(), "" | "None")) else {
         return Vec::new();
@@ -41,9 +54,7 @@ pub(super) fn variables(service: &ServiceRoute) -> Vec<(String, String)> {
 
 #[cfg(test)]
 mod tests {
-    use std::sync::Arc;
-
-    use minipod_proto::v1::{Container, EnvVar, Pod, service_route::Port};
+    use minipod_proto::v1::{Container, EnvVar, Pod};
 
     use super::*;
     use crate::pod::container::env::environment;

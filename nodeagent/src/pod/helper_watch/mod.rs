@@ -14,7 +14,6 @@ use minipod_proto::helpers::Role;
 use minipod_proto::v1::{Pod, PodHelper, PodHelperWatch};
 use serde::{Deserialize, Serialize};
 
-use crate::manifest::find_container;
 use crate::pod::plan::handover::Version;
 use crate::pod::plan::model::{ContainerSpecView, Kind, ObservedPod, PodSpecView, Run, Shim};
 use crate::pod::plan::view::apps_ran;
@@ -136,7 +135,7 @@ impl Watches {
             let starts = *name == helper.run_name || (is_new && is_app);
             let state = observed.container(name);
             if starts || (state.is_ready(container.gates) && state.pending_kill.is_none() && !is_on_trial) {
-                let mut subject = Subject::new(container.public_name(), find_container(pod, name), !starts);
+                let mut subject = Subject::new(container.public_name(), pod.spec().container(name), !starts);
                 if !starts {
                     subject.excuse = self.excuse_of(name, moment);
                     moment.probes.get(name).into_iter().for_each(|probes| subject.note_before(probes));
@@ -154,7 +153,8 @@ impl Watches {
         let previous = state.run.as_ref().and_then(|run| run.attempt.checked_sub(1));
         let was_harmed = self.blamed_runs.get(name).copied() == previous;
         let crash = recent_crash(state, moment.now_wall_ms).filter(|_| !was_harmed);
-        let has_liveness = find_container(moment.pod, name).is_some_and(|it| it.liveness_probe.is_some());
+        let has_liveness =
+            moment.pod.spec().container(name).is_some_and(|container| container.liveness_probe.is_some());
         match crash {
             _ if moment.probes.get(name).is_some_and(Probes::is_failing) => Excuse::Everything,
             Some(crash) if has_liveness && EXIT_CODES_OF_KILL.contains(&crash.exit_code) => Excuse::Everything,

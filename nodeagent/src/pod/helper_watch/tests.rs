@@ -93,7 +93,7 @@ impl Timeline {
         let state = self.observed.containers.entry(name.into()).or_default();
         let attempt = state.run.as_ref().map_or(0, |run| run.attempt + 1);
         note_started(state, attempt, 0, self.now_ms);
-        let probes = Probes::of(find_container(&self.pod, name).expect(name), attempt, self.now_ms, true);
+        let probes = Probes::of(self.pod.spec().container(name).expect(name), attempt, self.now_ms, true);
         self.probes.extend(probes.map(|probes| (name.to_owned(), probes)));
     }
 

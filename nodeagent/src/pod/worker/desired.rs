@@ -1,6 +1,7 @@
 //! Adapts the state of the worker, the task that runs one pod, when the desired pod changes: after a new version from
 //! the API server, a deletion, an eviction or the start of the machine's shutdown.
 
+use minipod_proto::DEFAULT_GRACE_SECONDS;
 use minipod_proto::node_loss::SHUTDOWN;
 use minipod_proto::v1::Pod;
 
@@ -8,7 +9,7 @@ use super::Worker;
 use crate::api::events::Severity;
 use crate::apparmor;
 use crate::clock::{boot_ms, wall_ms};
-use crate::manifest::{DEFAULT_GRACE_S, grace_ms, same_but_status};
+use crate::manifest::{grace_ms, same_but_status};
 use crate::pod::plan::EVICTED;
 use crate::pod::plan::backoff::forget;
 use crate::pod::plan::model::{ContainerSpecView, Deletion, Image, ObservedPod, PodSpecView, Refusal, Step};
@@ -190,7 +191,7 @@ fn deletion_of(pod: &Pod, is_deleted: bool, now_ms: u64) -> Option<Deletion> {
     }
     meta.and_then(|meta| meta.deletion_timestamp)?;
     let spec_s = pod.spec.as_ref().and_then(|spec| spec.termination_grace_period_seconds);
-    let seconds = meta.and_then(|meta| meta.deletion_grace_period_seconds).or(spec_s).unwrap_or(DEFAULT_GRACE_S);
+    let seconds = meta.and_then(|meta| meta.deletion_grace_period_seconds).or(spec_s).unwrap_or(DEFAULT_GRACE_SECONDS);
     Some(Deletion { since_ms: now_ms, grace_ms: grace_ms(seconds), drain_ms: 0 })
 }
 

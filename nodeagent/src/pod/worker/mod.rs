@@ -130,15 +130,7 @@ impl Worker {
     /// state, these tasks have to wait.
     fn new(host: Arc<PodHost>, uid: Uid, mut desired: watch::Receiver<Desired>) -> Self {
         let pod = desired.borrow_and_update().pod.clone();
-        let state = watch::Sender::new(PodState {
-            pod: pod.clone(),
-            shim: None,
-            runs: BTreeMap::new(),
-            is_known: false,
-            is_stopped: false,
-            images: BTreeSet::new(),
-            stages: Stages::default(),
-        });
+        let state = watch::Sender::new(PodState { pod: pod.clone(), ..PodState::default() });
         host.states.insert(&uid, state.subscribe());
         Self {
             uid,

@@ -11,7 +11,6 @@ use super::Worker;
 use super::helpers::quote;
 use crate::api::events::Severity;
 use crate::clock::{boot_ms, wall_ms};
-use crate::manifest::find_container;
 use crate::manifest::helpers::public_name;
 use crate::pod::helper_watch::Probed;
 use crate::pod::plan::handover::Version;
@@ -60,7 +59,7 @@ impl Worker {
                 self.probes.containers.remove(&spec.name);
                 continue;
             };
-            let Some(container) = find_container(&self.pod, &spec.name) else { continue };
+            let Some(container) = self.pod.spec().container(&spec.name) else { continue };
             if self.probes.containers.get(&spec.name).is_none_or(|probes| probes.attempt != run.attempt) {
                 let started_ms = now_ms.saturating_sub(wall_ms().saturating_sub(run.started_wall_ms));
                 let passed = observed.health.startup_passed;

@@ -10,7 +10,6 @@ use minipod_proto::v1::PodSpec;
 use super::Worker;
 use crate::api::sources::KnownObjects;
 use crate::image::Digest;
-use crate::manifest::find_container;
 use crate::pod::plan::model::{Image, Step};
 
 /// The inputs of one attempt to start a container or to create the pod's volumes.
@@ -76,7 +75,7 @@ impl Worker {
             name => vec![self.image_of(name)],
         };
         let images = images.iter().map(|image| Some(self.host.images.store.get(image)?.id)).collect();
-        let container = find_container(&self.pod, name).filter(|it| self.host.devices.concerns(self.pod.spec(), it));
+        let container = self.pod.spec().container(name).filter(|it| self.host.devices.concerns(self.pod.spec(), it));
         let devices = container.map(|_| *self.host.devices.generation().borrow());
         let sources = self.host.sources.of_pod(&self.pod);
         let mut credentials = sources.clone();
