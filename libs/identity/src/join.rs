@@ -110,7 +110,8 @@ impl FromStr for JoinToken {
     fn from_str(text: &str) -> Result<JoinToken, TokenError> {
         let (secret, servers) = text.trim().split_once('@').ok_or(TokenError::Join("the part after @ is missing"))?;
         let (bootstrap, authority) = secret.split_once(':').ok_or(TokenError::Join("there is no ':'"))?;
-        let authority = hex(authority).ok_or(TokenError::Join("the CA's fingerprint has not 64 hexadecimal digits"))?;
+        let authority = hex::FromHex::from_hex(authority)
+            .map_err(|_| TokenError::Join("the CA's fingerprint has not 64 hexadecimal digits"))?;
         let servers: Vec<String> = servers.split(',').map(str::to_owned).collect();
         let is_address = |server: &String| {
             let port =
@@ -122,17 +123,6 @@ impl FromStr for JoinToken {
         }
         Ok(JoinToken { bootstrap: bootstrap.parse()?, authority, servers })
     }
-}
-
-fn hex(text: &str) -> Option<[u8; 32]> {
-    let mut bytes = [0; 32];
-    if text.len() != 64 || !text.bytes().all(|digit| digit.is_ascii_hexdigit()) {
-        return None;
-    }
-    for (index, byte) in bytes.iter_mut().enumerate() {
-        *byte = u8::from_str_radix(text.get(index * 2..index * 2 + 2)?, 16).ok()?;
-    }
-    Some(bytes)
 }
 
 #[cfg(test)]

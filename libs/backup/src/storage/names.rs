@@ -10,15 +10,11 @@ pub(super) const DIRECTORIES: [&str; 5] = ["data", "index", "keys", "locks", "sn
 /// The directory of a destination that has the repositories of the namespaces.
 pub(super) const NAMESPACES: &str = "namespaces";
 
-pub(crate) fn hex(bytes: &[u8]) -> String {
-    bytes.iter().map(|byte| format!("{byte:02x}")).collect()
-}
-
 /// The id under which restic stores this content.
 pub(crate) fn content_id(content: &[Bytes]) -> String {
     let mut hash = digest::Context::new(&digest::SHA256);
     content.iter().for_each(|part| hash.update(part));
-    hex(hash.finish().as_ref())
+    hex::encode(hash.finish())
 }
 
 pub(crate) fn is_id(text: &str) -> bool {

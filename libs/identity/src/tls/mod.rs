@@ -1,9 +1,9 @@
 //! Configures TLS for servers and clients of the API. A process can replace its certificate without a restart. An
 //! *authority* is a certificate authority (CA).
 
-mod pinned;
 #[cfg(test)]
 mod tests;
+mod trusted;
 mod version_1;
 
 use std::{
@@ -17,10 +17,10 @@ use rustls::{
     RootCertStore, ServerConfig, SignatureScheme,
     client::{
         ResolvesClientCert, WebPkiServerVerifier,
-        danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier},
+        danger::{HandshakeSignatureValid, ServerCertVerifier},
     },
     crypto::{CryptoProvider, WebPkiSupportedAlgorithms},
-    pki_types::{CertificateDer, PrivateKeyDer, ServerName, UnixTime, pem::PemObject},
+    pki_types::{CertificateDer, PrivateKeyDer, UnixTime, pem::PemObject},
     server::{
         ClientHello, ResolvesServerCert, WebPkiClientVerifier,
         danger::{ClientCertVerified, ClientCertVerifier},
@@ -31,7 +31,7 @@ use rustls::{
 use sha2::{Digest, Sha256};
 
 use self::{
-    pinned::WithPinned,
+    trusted::{Accepted, ServerVerifier},
     version_1::{REMEDY, Version1},
 };
 use crate::{Certificate, authority::KeyAndCertificate};
@@ -357,8 +357,10 @@ pub fn client(trust: &Trust, own: Option<Arc<OwnCertificate>>) -> Result<Arc<Cli
     let config =
         ClientConfig::builder_with_details(provider(), Arc::new(WallClock)).with_safe_default_protocol_versions();
     let config = config.map_err(|error| unusable(&error))?;
+    let algorithms = provider().signature_verification_algorithms;
+    let accepting = |accepted| Arc::new(ServerVerifier { accepted, algorithms });
     let verifier: Arc<dyn ServerCertVerifier> = match trust {
-        Trust::Authorities(pem) => Arc::new(WithPinned {
+        Trust::Authorities(pem) => accepting(Accepted::Issued {
             authorities: verifier_of(roots(pem)?).map_err(|error| unusable(&error))?,
             pinned: certificates("CA certificate", pem)?,
         }),
@@ -367,10 +369,8 @@ pub fn client(trust: &Trust, own: Option<Arc<OwnCertificate>>) -> Result<Arc<Cli
             roots.add_parsable_certificates(rustls_native_certs::load_native_certs().certs);
             verifier_of(Arc::new(roots)).map_err(|error| unusable(&error))?
         }
-        Trust::Fingerprint(ca_fingerprint) => {
-            Arc::new(FingerprintVerifier { ca_fingerprint: Some(*ca_fingerprint), provider: provider() })
-        }
-        Trust::Everybody => Arc::new(FingerprintVerifier { ca_fingerprint: None, provider: provider() }),
+        Trust::Fingerprint(fingerprint) => accepting(Accepted::Fingerprint(*fingerprint)),
+        Trust::Everybody => accepting(Accepted::All),
     };
     let config = config.dangerous().with_custom_certificate_verifier(verifier);
     let mut config = match own {
@@ -383,55 +383,4 @@ pub fn client(trust: &Trust, own: Option<Arc<OwnCertificate>>) -> Result<Arc<Cli
 
 fn verifier_of(roots: Arc<RootCertStore>) -> Result<Arc<WebPkiServerVerifier>, rustls::client::VerifierBuilderError> {
     WebPkiServerVerifier::builder_with_provider(roots, provider()).build()
-}
-
-/// Verifies servers for [`Trust::Fingerprint`] and [`Trust::Everybody`].
-#[derive(Debug)]
-struct FingerprintVerifier {
-    /// The fingerprint of the trusted CA. With `None`, every server is trusted.
-    ca_fingerprint: Option<[u8; 32]>,
-    provider: Arc<CryptoProvider>,
-}
-
-impl ServerCertVerifier for FingerprintVerifier {
-    fn verify_server_cert(
-        &self,
-        own: &CertificateDer<'_>,
-        intermediates: &[CertificateDer<'_>],
-        name: &ServerName<'_>,
-        ocsp: &[u8],
-        now: UnixTime,
-    ) -> Result<ServerCertVerified, Error> {
-        let Some(ca_fingerprint) = self.ca_fingerprint else { return Ok(ServerCertVerified::assertion()) };
-        let authority = intermediates.iter().find(|shown| Sha256::digest(shown).as_slice() == ca_fingerprint);
-        let authority = authority.ok_or(Error::InvalidCertificate(Reason::UnknownIssuer))?;
-        let mut roots = RootCertStore::empty();
-        roots.add(authority.clone().into_owned())?;
-        let verifier = verifier_of(Arc::new(roots)).map_err(|error| Error::General(error.to_string()))?;
-        verifier.verify_server_cert(own, intermediates, name, ocsp, now)
-    }
-
-    fn verify_tls12_signature(
-        &self,
-        message: &[u8],
-        certificate: &CertificateDer<'_>,
-        signed: &DigitallySignedStruct,
-    ) -> Result<HandshakeSignatureValid, Error> {
-        let algorithms = &self.provider.signature_verification_algorithms;
-        rustls::crypto::verify_tls12_signature(message, certificate, signed, algorithms)
-    }
-
-    fn verify_tls13_signature(
-        &self,
-        message: &[u8],
-        certificate: &CertificateDer<'_>,
-        signed: &DigitallySignedStruct,
-    ) -> Result<HandshakeSignatureValid, Error> {
-        let algorithms = &self.provider.signature_verification_algorithms;
-        rustls::crypto::verify_tls13_signature(message, certificate, signed, algorithms)
-    }
-
-    fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
-        self.provider.signature_verification_algorithms.supported_schemes()
-    }
 }

@@ -10,7 +10,7 @@ use rustls::{
 use webpki::RawPublicKeyEntity;
 use x509_parser::{certificate::X509Certificate, prelude::FromDer, x509::X509Version};
 
-use super::pinned::check_time;
+use super::trusted::check_time;
 
 /// Says how to get a certificate of version 3.
 pub(super) const REMEDY: &str =

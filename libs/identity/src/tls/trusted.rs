@@ -1,30 +1,43 @@
-//! Trusts a server whose own certificate is among the trusted ones, as programs in Go do.
-//!
-//! `openssl req -x509` marks a self-signed certificate as an authority's, and webpki refuses a server with such a
-//! certificate.
+//! Verifies the certificates of servers for a client that does not simply trust the machine's authorities.
 
 use std::sync::Arc;
 
 use rustls::{
-    CertificateError, DigitallySignedStruct, Error, SignatureScheme,
+    CertificateError, DigitallySignedStruct, Error, RootCertStore, SignatureScheme,
     client::{
         WebPkiServerVerifier,
         danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier},
         verify_server_name,
     },
+    crypto::WebPkiSupportedAlgorithms,
     pki_types::{CertificateDer, ServerName, UnixTime},
     server::ParsedCertificate,
 };
+use sha2::{Digest, Sha256};
 use x509_parser::{certificate::X509Certificate, prelude::FromDer};
 
-/// Accepts the certificates that `authorities` accepts, and those in `pinned`.
+use super::verifier_of;
+
+/// The certificates that a [`ServerVerifier`] accepts.
 #[derive(Debug)]
-pub(super) struct WithPinned {
-    pub authorities: Arc<WebPkiServerVerifier>,
-    pub pinned: Vec<CertificateDer<'static>>,
+pub(super) enum Accepted {
+    /// Those that `authorities` accepts, and those in `pinned`, as programs in Go do. `openssl req -x509` marks a
+    /// self-signed certificate as an authority's, and webpki refuses a server with such a certificate.
+    Issued { authorities: Arc<WebPkiServerVerifier>, pinned: Vec<CertificateDer<'static>> },
+    /// Those of the authority with this fingerprint.
+    Fingerprint([u8; 32]),
+    /// Every certificate.
+    All,
 }
 
-impl ServerCertVerifier for WithPinned {
+/// Checks that a server has an accepted certificate, and the key of this certificate.
+#[derive(Debug)]
+pub(super) struct ServerVerifier {
+    pub accepted: Accepted,
+    pub algorithms: WebPkiSupportedAlgorithms,
+}
+
+impl ServerCertVerifier for ServerVerifier {
     fn verify_server_cert(
         &self,
         own: &CertificateDer<'_>,
@@ -33,9 +46,21 @@ impl ServerCertVerifier for WithPinned {
         ocsp: &[u8],
         now: UnixTime,
     ) -> Result<ServerCertVerified, Error> {
-        match self.authorities.verify_server_cert(own, intermediates, name, ocsp, now) {
-            Err(_) if self.pinned.iter().any(|pinned| pinned == own) => check_pinned(own, name, now),
-            verified => verified,
+        match &self.accepted {
+            Accepted::Issued { authorities, pinned } => {
+                match authorities.verify_server_cert(own, intermediates, name, ocsp, now) {
+                    Err(_) if pinned.iter().any(|pinned| pinned == own) => check_pinned(own, name, now),
+                    verified => verified,
+                }
+            }
+            Accepted::Fingerprint(fingerprint) => {
+                let authority = intermediates.iter().find(|shown| Sha256::digest(shown).as_slice() == *fingerprint);
+                let mut roots = RootCertStore::empty();
+                roots.add(authority.ok_or(CertificateError::UnknownIssuer)?.clone().into_owned())?;
+                let verifier = verifier_of(Arc::new(roots)).map_err(|error| Error::General(error.to_string()))?;
+                verifier.verify_server_cert(own, intermediates, name, ocsp, now)
+            }
+            Accepted::All => Ok(ServerCertVerified::assertion()),
         }
     }
 
@@ -45,7 +70,7 @@ impl ServerCertVerifier for WithPinned {
         certificate: &CertificateDer<'_>,
         signed: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, Error> {
-        self.authorities.verify_tls12_signature(message, certificate, signed)
+        rustls::crypto::verify_tls12_signature(message, certificate, signed, &self.algorithms)
     }
 
     fn verify_tls13_signature(
@@ -54,11 +79,11 @@ impl ServerCertVerifier for WithPinned {
         certificate: &CertificateDer<'_>,
         signed: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, Error> {
-        self.authorities.verify_tls13_signature(message, certificate, signed)
+        rustls::crypto::verify_tls13_signature(message, certificate, signed, &self.algorithms)
     }
 
     fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
-        self.authorities.supported_verify_schemes()
+        self.algorithms.supported_schemes()
     }
 }
 
