@@ -11,7 +11,7 @@ use crate::{
     quantity::Quantity,
     resources::{CPU, MEMORY, amount_text},
     v1::{
-        Container, ContainerPort, DownwardApiVolumeFile, EnvVar, EphemeralContainer, Event, HttpGetAction, Namespace,
+        Container, ContainerPort, DownwardApiVolumeFile, EnvVar, EphemeralContainer, HttpGetAction, Namespace,
         NamespaceStatus, NodeStatus, Object, Pod, PodSpec, Probe, ResourceRequirements, Secret, Volume, object,
     },
 };
@@ -45,7 +45,7 @@ pub fn apply(object: &mut Object) {
             }
         }
         Some(object::Kind::PriorityClass(class)) => set_if_empty(&mut class.preemption_policy, "PreemptLowerPriority"),
-        Some(object::Kind::Event(event)) => apply_event(event),
+        Some(object::Kind::Event(event)) => set_if_empty(&mut event.r#type, "Normal"),
         Some(object::Kind::PersistentVolumeClaim(claim)) => claims::set_defaults(claim),
         Some(object::Kind::ConfigMap(_) | object::Kind::PodDisruptionBudget(_) | object::Kind::Document(_)) | None => {}
     }
@@ -77,10 +77,6 @@ fn apply_node_status(status: &mut NodeStatus) {
     for (name, amount) in &status.capacity {
         status.allocatable.entry(name.clone()).or_insert_with(|| amount.clone());
     }
-}
-
-fn apply_event(event: &mut Event) {
-    set_if_empty(&mut event.r#type, "Normal");
 }
 
 /// Fills in the defaults of a pod.

@@ -21,42 +21,32 @@ fn require(ok: bool, description: &'static str) -> Check {
     if ok { Ok(()) } else { Err(description) }
 }
 
-fn is_dns_label(text: &str) -> bool {
-    let is_valid_end = |byte: Option<&u8>| byte.is_some_and(|byte| byte.is_ascii_lowercase() || byte.is_ascii_digit());
+/// Whether a text has only letters, digits and these `signs`, and begins and ends with a letter or digit.
+fn is_word(text: &str, signs: &[u8]) -> bool {
     let bytes = text.as_bytes();
-    bytes.len() <= 63
-        && is_valid_end(bytes.first())
-        && is_valid_end(bytes.last())
-        && bytes.iter().all(|byte| byte.is_ascii_lowercase() || byte.is_ascii_digit() || *byte == b'-')
+    bytes.first().is_some_and(u8::is_ascii_alphanumeric)
+        && bytes.last().is_some_and(u8::is_ascii_alphanumeric)
+        && bytes.iter().all(|byte| byte.is_ascii_alphanumeric() || signs.contains(byte))
+}
+
+fn is_dns_part(text: &str) -> bool {
+    is_word(text, b"-") && !text.bytes().any(|byte| byte.is_ascii_uppercase())
 }
 
 fn is_label_part(text: &str) -> bool {
-    let bytes = text.as_bytes();
-    let is_valid_end = |byte: Option<&u8>| byte.is_some_and(u8::is_ascii_alphanumeric);
-    bytes.len() <= 63
-        && is_valid_end(bytes.first())
-        && is_valid_end(bytes.last())
-        && bytes.iter().all(|byte| byte.is_ascii_alphanumeric() || matches!(byte, b'-' | b'_' | b'.'))
+    text.len() <= 63 && is_word(text, b"-_.")
 }
 
 /// Checks a DNS label (RFC 1123). The names of containers, volumes and namespaces have this form.
 pub fn dns_label(text: &str) -> Check {
-    require(is_dns_label(text), DNS_LABEL)
+    require(text.len() <= 63 && is_dns_part(text), DNS_LABEL)
 }
 
 /// Checks a DNS subdomain (RFC 1123). The names of pods and nodes have this form. A valid name is safe as a file name,
 /// because it has no '/' and is never `..`.
 pub fn dns_subdomain(text: &str) -> Check {
     // Kubernetes limits the whole name to 253 bytes, but not each part to 63.
-    let part = |part: &str| {
-        let is_valid_end =
-            |byte: Option<&u8>| byte.is_some_and(|byte| byte.is_ascii_lowercase() || byte.is_ascii_digit());
-        let bytes = part.as_bytes();
-        is_valid_end(bytes.first())
-            && is_valid_end(bytes.last())
-            && bytes.iter().all(|byte| byte.is_ascii_lowercase() || byte.is_ascii_digit() || *byte == b'-')
-    };
-    require(text.len() <= 253 && text.split('.').all(part), DNS_SUBDOMAIN)
+    require(text.len() <= 253 && text.split('.').all(is_dns_part), DNS_SUBDOMAIN)
 }
 
 /// Checks a segment of a URL path. Names of roles and of their bindings have this form.
@@ -81,14 +71,8 @@ pub fn qualified_name(text: &str) -> Check {
 
 /// Checks the name of a port (RFC 6335).
 pub fn port_name(text: &str) -> Check {
-    let bytes = text.as_bytes();
-    let ok = (1..=15).contains(&bytes.len())
-        && bytes.iter().all(|byte| byte.is_ascii_lowercase() || byte.is_ascii_digit() || *byte == b'-')
-        && bytes.iter().any(u8::is_ascii_lowercase)
-        && !text.starts_with('-')
-        && !text.ends_with('-')
-        && !text.contains("--");
-    require(ok, PORT_NAME)
+    let has_letter = text.bytes().any(|byte| byte.is_ascii_lowercase());
+    require(text.len() <= 15 && is_dns_part(text) && has_letter && !text.contains("--"), PORT_NAME)
 }
 
 /// Checks the name of an environment variable.

@@ -1,5 +1,7 @@
 //! Compares an object with its schema. Finds unknown fields, wrong types, values that are not allowed, and required
 //! fields that are missing.
+//!
+//! The object is JSON and the schema is Kubernetes' whole one. Manifests have their own checker in `minipod-proto`.
 
 use minipod_proto::{
     base64,
@@ -69,9 +71,13 @@ fn unknown(trail: &mut Trail, message: &Message, name: &str) {
 
 fn object(trail: &mut Trail, message: &'static Message, json: &Json) {
     let Json::Object(fields) = json else { return trail.found(json, "a map") };
-    for (name, value) in fields {
+    for (name, json) in fields {
         trail.field(name, |trail| match message.field(name) {
-            Some(field) => values(trail, field, value),
+            Some(field) => {
+                if let Err(wanted) = each_value(trail, field, json, value) {
+                    trail.found(json, wanted);
+                }
+            }
             None if is_tolerated(message, name) => {}
             None => unknown(trail, message, name),
         });
@@ -88,18 +94,28 @@ fn object(trail: &mut Trail, message: &'static Message, json: &Json) {
     }
 }
 
-fn values(trail: &mut Trail, field: &Field, json: &Json) {
-    match (field.shape, json) {
-        (Shape::One, one) => value(trail, field, one),
-        (Shape::List, Json::Array(list)) => {
-            list.iter().enumerate().for_each(|(index, one)| trail.element(index, |trail| value(trail, field, one)));
+/// Calls `visit` with the value of a field, or with each value of its list or map. The error names the shape that
+/// `json` should have.
+pub(crate) fn each_value(
+    trail: &mut Trail,
+    field: &Field,
+    json: &Json,
+    visit: fn(&mut Trail, &Field, &Json),
+) -> Result<(), &'static str> {
+    match field.shape {
+        Shape::One => visit(trail, field, json),
+        Shape::List => {
+            for (index, item) in json.as_array().ok_or("a list")?.iter().enumerate() {
+                trail.element(index, |trail| visit(trail, field, item));
+            }
         }
-        (Shape::Map, Json::Object(map)) => {
-            map.iter().for_each(|(key, one)| trail.field(key, |trail| value(trail, field, one)));
+        Shape::Map => {
+            for (key, item) in json.as_object().ok_or("a map")? {
+                trail.field(key, |trail| visit(trail, field, item));
+            }
         }
-        (Shape::List, _) => trail.found(json, "a list"),
-        (Shape::Map, _) => trail.found(json, "a map"),
     }
+    Ok(())
 }
 
 fn value(trail: &mut Trail, field: &Field, json: &Json) {

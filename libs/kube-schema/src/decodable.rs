@@ -6,7 +6,8 @@ use serde_json::Value as Json;
 
 use crate::{
     Trail,
-    table::{Field, Message, OBJECT_META, Shape, Type},
+    check::each_value,
+    table::{Field, Message, OBJECT_META, Type},
     text,
 };
 
@@ -64,20 +65,10 @@ fn object(trail: &mut Trail, message: &'static Message, json: &Json) {
     let Json::Object(fields) = json else { return wrong_type(trail, json, "a map") };
     for (name, json) in fields {
         let Some(field) = message.field(name) else { continue };
-        trail.field(name, |trail| match (field.shape, json) {
-            (Shape::One, one) => value(trail, field, one),
-            (Shape::List, Json::Array(list)) => {
-                for (index, one) in list.iter().enumerate() {
-                    trail.element(index, |trail| value(trail, field, one));
-                }
+        trail.field(name, |trail| {
+            if let Err(wanted) = each_value(trail, field, json, value) {
+                wrong_type(trail, json, wanted);
             }
-            (Shape::Map, Json::Object(map)) => {
-                for (key, one) in map {
-                    trail.field(key, |trail| value(trail, field, one));
-                }
-            }
-            (Shape::List, _) => wrong_type(trail, json, "a list"),
-            (Shape::Map, _) => wrong_type(trail, json, "a map"),
         });
     }
 }

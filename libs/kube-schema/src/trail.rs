@@ -1,4 +1,7 @@
 //! Collects the problems that a walk through a JSON value finds, each with the path of its field.
+//!
+//! The names in a path come from the request, so a `Trail` cuts them. Its messages say "found ...: want ...". Rules
+//! that must answer in Kubernetes' words use `validation/field.rs` for JSON, and `Walk` in `minipod-proto` for types.
 
 use std::fmt::{Display, Write as _};
 

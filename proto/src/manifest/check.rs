@@ -1,8 +1,10 @@
 //! Checks the tree of a manifest against the schema. Reports all problems at once, and makes the JSON value that serde
 //! reads into the types.
+//!
+//! Unlike the checker of `minipod-kube-schema`, this one reads text that a person wrote: it knows lines, quotes and
+//! duplicate keys, and only the fields that minipod supports.
 
 use std::collections::HashMap;
-use std::fmt::Write as _;
 
 use serde_json::Value as Json;
 
@@ -138,10 +140,7 @@ impl Checker {
     }
 
     fn message(&mut self, message: &'static Message, node: &Node) -> Json {
-        let Tree::Map(map) = &node.tree else {
-            self.wrong(node, "a map");
-            return Json::Null;
-        };
+        let Tree::Map(map) = &node.tree else { return self.wrong(node, "a map") };
         self.duplicates(map);
         let mut json = serde_json::Map::with_capacity(map.len());
         for (key, value) in map {
@@ -194,10 +193,7 @@ impl Checker {
         match field.cardinality {
             Cardinality::One => self.one(field.value, node),
             Cardinality::List => {
-                let Tree::List(items) = &node.tree else {
-                    self.wrong(node, "a list");
-                    return Json::Null;
-                };
+                let Tree::List(items) = &node.tree else { return self.wrong(node, "a list") };
                 let each = |(index, item): (usize, &Node)| match (&item.tree, field.value) {
                     // Kubernetes' API reads null as an empty text. In a manifest it is more likely a mistake.
                     (Tree::Null, Value::String) if self.exported.is_some() => Json::String(String::new()),
@@ -206,10 +202,7 @@ impl Checker {
                 Json::Array(items.iter().enumerate().map(each).collect())
             }
             Cardinality::Map => {
-                let Tree::Map(map) = &node.tree else {
-                    self.wrong(node, "a map");
-                    return Json::Null;
-                };
+                let Tree::Map(map) = &node.tree else { return self.wrong(node, "a map") };
                 self.duplicates(map);
                 let each = |(key, item): &(Key, Node)| {
                     let value = match (&item.tree, field.value) {
@@ -320,12 +313,7 @@ impl Checker {
 /// A key as a part of a path. A key with unusual characters is put in quotes and brackets.
 fn segment(key: &Key) -> String {
     let plain = !key.name.is_empty() && key.name.chars().all(|c| c.is_ascii_alphanumeric() || matches!(c, '_' | '-'));
-    if plain {
-        return key.name.clone();
-    }
-    let mut text = String::new();
-    let _ = write!(text, "[{}]", quoted(&key.name));
-    text
+    if plain { key.name.clone() } else { format!("[{}]", quoted(&key.name)) }
 }
 
 /// Describes a value for error messages.

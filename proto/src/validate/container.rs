@@ -11,9 +11,9 @@ use super::{
 use crate::{
     names::{config_key, dns_label, dns_subdomain, env_name, port_name, qualified_name},
     v1::{
-        Container, ContainerPort, EnvVar, EnvVarSource, EphemeralContainer, FileKeySelector, HttpGetAction,
+        Container, ContainerPort, EnvVar, EnvVarSource, EphemeralContainer, ExecAction, FileKeySelector, HttpGetAction,
         IntOrString, Lifecycle, LifecycleHandler, ObjectFieldSelector, PodSpec, Probe, ResourceFieldSelector,
-        VolumeMount, int_or_string,
+        TcpSocketAction, VolumeMount, int_or_string,
     },
 };
 
@@ -152,9 +152,7 @@ fn container(walk: &mut Walk, container: &Container, spec: &PodSpec, container_k
     resize_policies(walk, container, spec);
     mounts(walk, container, spec);
     walk.word("imagePullPolicy", &container.image_pull_policy, &["Always", "IfNotPresent", "Never"]);
-    if !container.termination_message_path.is_empty() {
-        walk.form("terminationMessagePath", &container.termination_message_path, absolute);
-    }
+    walk.form_if_set("terminationMessagePath", &container.termination_message_path, absolute);
     let policies = ["File", "FallbackToLogsOnError"];
     walk.word("terminationMessagePolicy", &container.termination_message_policy, &policies);
     restarts(walk, container);
@@ -221,9 +219,7 @@ fn value_source(walk: &mut Walk, source: &EnvVarSource, spec: &PodSpec) {
             walk.form("key", key, config_key);
         });
     }
-    if let Some(file) = &source.file_key_ref {
-        walk.within("fileKeyRef", |walk| file_ref(walk, file, spec));
-    }
+    walk.given("fileKeyRef", source.file_key_ref.as_ref(), |walk, file| file_ref(walk, file, spec));
     if let Some(field) = &source.field_ref {
         const FIELDS: [&str; 9] = [
             "metadata.name",
@@ -238,9 +234,7 @@ fn value_source(walk: &mut Walk, source: &EnvVarSource, spec: &PodSpec) {
         ];
         walk.within("fieldRef", |walk| field_ref(walk, field, &FIELDS));
     }
-    if let Some(field) = &source.resource_field_ref {
-        walk.within("resourceFieldRef", |walk| resource_ref(walk, field, spec));
-    }
+    walk.given("resourceFieldRef", source.resource_field_ref.as_ref(), |walk, field| resource_ref(walk, field, spec));
 }
 
 /// Checks a reference to a variable in a file. Another container of the pod has to write the file to an emptyDir volume
@@ -443,18 +437,19 @@ fn probe(walk: &mut Walk, probe: &Probe, kind: &str) {
         Some(seconds) => walk.between("terminationGracePeriodSeconds", seconds, 1, i64::MAX),
         None => {}
     }
-    if probe.exec.as_ref().is_some_and(|exec| exec.command.is_empty()) {
-        walk.missing("exec.command", "want a command");
-    }
-    if let Some(action) = &probe.http_get {
-        walk.within("httpGet", |walk| http_get(walk, action));
-    }
-    if let Some(action) = &probe.tcp_socket {
-        walk.within("tcpSocket", |walk| target_port(walk, action.port.as_ref()));
-    }
+    actions(walk, probe.exec.as_ref(), probe.http_get.as_ref(), probe.tcp_socket.as_ref());
     if let Some(action) = &probe.grpc {
         walk.between("grpc.port", action.port.into(), 1, 65_535);
     }
+}
+
+/// Checks the actions that probes and hooks have in common.
+fn actions(walk: &mut Walk, exec: Option<&ExecAction>, http: Option<&HttpGetAction>, tcp: Option<&TcpSocketAction>) {
+    if exec.is_some_and(|exec| exec.command.is_empty()) {
+        walk.missing("exec.command", "want a command");
+    }
+    walk.given("httpGet", http, http_get);
+    walk.given("tcpSocket", tcp, |walk, action| target_port(walk, action.port.as_ref()));
 }
 
 fn http_get(walk: &mut Walk, action: &HttpGetAction) {
@@ -483,9 +478,7 @@ fn target_port(walk: &mut Walk, port: Option<&IntOrString>) {
 
 fn lifecycle(walk: &mut Walk, lifecycle: &Lifecycle, spec: &PodSpec) {
     for (field, handler) in [("postStart", &lifecycle.post_start), ("preStop", &lifecycle.pre_stop)] {
-        if let Some(handler) = handler {
-            walk.within(field, |walk| hook(walk, handler, spec));
-        }
+        walk.given(field, handler.as_ref(), |walk, handler| hook(walk, handler, spec));
     }
     let signal = lifecycle.stop_signal.as_str();
     if !signal.is_empty() && !is_signal(signal) {
@@ -503,18 +496,10 @@ fn hook(walk: &mut Walk, handler: &LifecycleHandler, spec: &PodSpec) {
             ("sleep", handler.sleep.is_some()),
         ],
     );
-    if handler.exec.as_ref().is_some_and(|exec| exec.command.is_empty()) {
-        walk.missing("exec.command", "want a command");
-    }
-    if let Some(action) = &handler.http_get {
-        walk.within("httpGet", |walk| http_get(walk, action));
-    }
-    if let Some(action) = &handler.tcp_socket {
-        walk.within("tcpSocket", |walk| target_port(walk, action.port.as_ref()));
-    }
+    actions(walk, handler.exec.as_ref(), handler.http_get.as_ref(), handler.tcp_socket.as_ref());
     if let Some(sleep) = &handler.sleep {
         // A hook cannot sleep longer than the pod's grace period.
-        walk.between("sleep.seconds", sleep.seconds, 0, spec.termination_grace_period_seconds.unwrap_or(30).max(0));
+        walk.between("sleep.seconds", sleep.seconds, 0, spec.grace_seconds());
     }
 }
 

@@ -80,8 +80,7 @@ pub(super) fn labels(walk: &mut Walk, field: &str, labels: &std::collections::BT
 }
 
 pub(super) fn label_selector(walk: &mut Walk, field: &str, selector: Option<&LabelSelector>) {
-    let Some(selector) = selector else { return };
-    walk.within(field, |walk| {
+    walk.given(field, selector, |walk, selector| {
         labels(walk, "matchLabels", &selector.match_labels);
         walk.each("matchExpressions", &selector.match_expressions, |walk, one| {
             walk.form("key", &one.key, qualified_name);

@@ -90,9 +90,7 @@ fn dns(walk: &mut Walk, spec: &PodSpec) {
     if spec.dns_policy == "None" && spec.dns_config.as_ref().is_none_or(|dns| dns.nameservers.is_empty()) {
         walk.missing("dnsConfig.nameservers", "dnsPolicy None wants at least one");
     }
-    if let Some(config) = &spec.dns_config {
-        walk.within("dnsConfig", |walk| dns_config(walk, config));
-    }
+    walk.given("dnsConfig", spec.dns_config.as_deref(), dns_config);
 }
 
 fn dns_config(walk: &mut Walk, config: &PodDnsConfig) {

@@ -76,15 +76,13 @@ fn requirements(walk: &mut Walk, resources: &ResourceRequirements) {
 
 /// Checks the resources of a container.
 pub(super) fn container(walk: &mut Walk, container: &Container) {
-    if let Some(resources) = &container.resources {
-        walk.within("resources", |walk| {
-            requirements(walk, resources);
-            let all = || resources.requests.keys().chain(resources.limits.keys());
-            if all().any(|name| is_huge_pages(name)) && !all().any(|name| name == CPU || name == MEMORY) {
-                walk.wrong("", "huge pages want cpu or memory beside them");
-            }
-        });
-    }
+    walk.given("resources", container.resources.as_ref(), |walk, resources| {
+        requirements(walk, resources);
+        let all = || resources.requests.keys().chain(resources.limits.keys());
+        if all().any(|name| is_huge_pages(name)) && !all().any(|name| name == CPU || name == MEMORY) {
+            walk.wrong("", "huge pages want cpu or memory beside them");
+        }
+    });
     walk.each("resizePolicy", &container.resize_policy, |walk, policy| {
         walk.must_be("resourceName", &policy.resource_name, &[CPU, MEMORY]);
         walk.must_be("restartPolicy", &policy.restart_policy, &["NotRequired", "RestartContainer"]);

@@ -31,9 +31,7 @@ pub(super) fn pod(walk: &mut Walk, spec: &PodSpec) {
     walk.unique("topologySpreadConstraints", "", pairs.iter().map(String::as_str));
     walk.each("schedulingGates", &spec.scheduling_gates, |walk, gate| walk.form("name", &gate.name, qualified_name));
     walk.unique("schedulingGates", "name", spec.scheduling_gates.iter().map(|gate| gate.name.as_str()));
-    if let Some(all) = &spec.affinity {
-        walk.within("affinity", |walk| affinity(walk, all));
-    }
+    walk.given("affinity", spec.affinity.as_deref(), affinity);
     walk.form_if_set("priorityClassName", &spec.priority_class_name, dns_subdomain);
     walk.word("preemptionPolicy", &spec.preemption_policy, &["PreemptLowerPriority", "Never"]);
 }
@@ -63,26 +61,23 @@ pub(super) fn taint(walk: &mut Walk, taint: &Taint) {
 }
 
 fn affinity(walk: &mut Walk, affinity: &Affinity) {
-    if let Some(nodes) = &affinity.node_affinity {
-        walk.within("nodeAffinity", |walk| {
-            if let Some(selector) = &nodes.required_during_scheduling_ignored_during_execution {
-                walk.within("requiredDuringSchedulingIgnoredDuringExecution", |walk| {
-                    if selector.node_selector_terms.is_empty() {
-                        walk.missing("nodeSelectorTerms", "want at least one term, without any no node matches");
-                    }
-                    walk.each("nodeSelectorTerms", &selector.node_selector_terms, node_term);
-                });
+    walk.given("nodeAffinity", affinity.node_affinity.as_ref(), |walk, nodes| {
+        let required = nodes.required_during_scheduling_ignored_during_execution.as_ref();
+        walk.given("requiredDuringSchedulingIgnoredDuringExecution", required, |walk, selector| {
+            if selector.node_selector_terms.is_empty() {
+                walk.missing("nodeSelectorTerms", "want at least one term, without any no node matches");
             }
-            let preferred = &nodes.preferred_during_scheduling_ignored_during_execution;
-            walk.each("preferredDuringSchedulingIgnoredDuringExecution", preferred, |walk, one| {
-                walk.between("weight", one.weight.into(), 1, 100);
-                match &one.preference {
-                    Some(term) => walk.within("preference", |walk| node_term(walk, term)),
-                    None => walk.missing("preference", "want a term"),
-                }
-            });
+            walk.each("nodeSelectorTerms", &selector.node_selector_terms, node_term);
         });
-    }
+        let preferred = &nodes.preferred_during_scheduling_ignored_during_execution;
+        walk.each("preferredDuringSchedulingIgnoredDuringExecution", preferred, |walk, one| {
+            walk.between("weight", one.weight.into(), 1, 100);
+            match &one.preference {
+                Some(term) => walk.within("preference", |walk| node_term(walk, term)),
+                None => walk.missing("preference", "want a term"),
+            }
+        });
+    });
     let pods = affinity.pod_affinity.as_ref().map(|pods| {
         let required = &pods.required_during_scheduling_ignored_during_execution;
         ("podAffinity", required, &pods.preferred_during_scheduling_ignored_during_execution)

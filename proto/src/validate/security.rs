@@ -27,19 +27,15 @@ fn id(walk: &mut Walk, field: &str, id: Option<i64>, spec: &PodSpec) {
 }
 
 fn seccomp(walk: &mut Walk, profile: Option<&SeccompProfile>) {
-    if let Some(profile) = profile {
-        walk.within("seccompProfile", |walk| {
-            profile_fields(walk, &profile.r#type, &profile.localhost_profile, relative)
-        });
-    }
+    walk.given("seccompProfile", profile, |walk, profile| {
+        profile_fields(walk, &profile.r#type, &profile.localhost_profile, relative)
+    });
 }
 
 fn apparmor(walk: &mut Walk, profile: Option<&AppArmorProfile>) {
-    if let Some(profile) = profile {
-        walk.within("appArmorProfile", |walk| {
-            profile_fields(walk, &profile.r#type, &profile.localhost_profile, profile_name)
-        });
-    }
+    walk.given("appArmorProfile", profile, |walk, profile| {
+        profile_fields(walk, &profile.r#type, &profile.localhost_profile, profile_name)
+    });
 }
 
 /// Checks the name of an AppArmor profile. Many names look like paths (`/usr/bin/x`), but they need not be valid paths.

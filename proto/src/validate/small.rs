@@ -93,38 +93,33 @@ pub(super) fn secret_type(walk: &mut Walk, secret: &Secret) {
 }
 
 pub(super) fn node(walk: &mut Walk, node: &Node) {
-    if let Some(spec) = &node.spec {
-        walk.within("spec", |walk| {
-            walk.each("taints", &spec.taints, taint);
-            let pairs: Vec<String> = spec.taints.iter().map(|one| format!("{}:{}", one.key, one.effect)).collect();
-            walk.unique("taints", "", pairs.iter().map(String::as_str));
-            for (field, text) in [
-                ("podCIDR", Some(&spec.pod_cidr)),
-                ("podCIDRs[0]", spec.pod_cidrs.first()),
-                ("podCIDRs[1]", spec.pod_cidrs.get(1)),
-            ] {
-                if let Some(text) = text.filter(|text| !text.is_empty())
-                    && cidr::parse(text).is_none()
-                {
-                    walk.bad(field, text, "want a network such as 10.1.2.0/24");
-                }
+    walk.given("spec", node.spec.as_ref(), |walk, spec| {
+        walk.each("taints", &spec.taints, taint);
+        let pairs: Vec<String> = spec.taints.iter().map(|one| format!("{}:{}", one.key, one.effect)).collect();
+        walk.unique("taints", "", pairs.iter().map(String::as_str));
+        for (field, text) in [
+            ("podCIDR", Some(&spec.pod_cidr)),
+            ("podCIDRs[0]", spec.pod_cidrs.first()),
+            ("podCIDRs[1]", spec.pod_cidrs.get(1)),
+        ] {
+            if let Some(text) = text.filter(|text| !text.is_empty())
+                && cidr::parse(text).is_none()
+            {
+                walk.bad(field, text, "want a network such as 10.1.2.0/24");
             }
-        });
-    }
-    if let Some(status) = &node.status {
-        walk.within("status", |walk| {
-            for (field, map) in [("capacity", &status.capacity), ("allocatable", &status.allocatable)] {
-                let others =
-                    map.iter().filter(|(name, _)| *name != PODS).map(|(k, v)| (k.clone(), v.clone())).collect();
-                quantities(walk, field, &others);
-                if let Some(text) = map.get(PODS)
-                    && text.parse::<Quantity>().map_or(true, |pods| pods.sign() < 0 || !pods.is_whole_in(1))
-                {
-                    walk.bad(&format!("{field}.pods"), text, "want a whole number, 0 or more");
-                }
+        }
+    });
+    walk.given("status", node.status.as_ref(), |walk, status| {
+        for (field, map) in [("capacity", &status.capacity), ("allocatable", &status.allocatable)] {
+            let others = map.iter().filter(|(name, _)| *name != PODS).map(|(k, v)| (k.clone(), v.clone())).collect();
+            quantities(walk, field, &others);
+            if let Some(text) = map.get(PODS)
+                && text.parse::<Quantity>().map_or(true, |pods| pods.sign() < 0 || !pods.is_whole_in(1))
+            {
+                walk.bad(&format!("{field}.pods"), text, "want a whole number, 0 or more");
             }
-        });
-    }
+        }
+    });
 }
 
 pub(super) fn priority_class(walk: &mut Walk, class: &PriorityClass) {

@@ -106,15 +106,11 @@ fn volume(walk: &mut Walk, volume: &Volume, spec: &PodSpec) {
         walk.form("configMap.name", &source.name, any_name);
         walk.within("configMap", |walk| files(walk, &source.items, source.default_mode));
     }
-    if let Some(source) = &volume.downward_api {
-        walk.within("downwardAPI", |walk| {
-            mode(walk, "defaultMode", source.default_mode);
-            walk.each("items", &source.items, |walk, item| downward(walk, item, spec));
-        });
-    }
-    if let Some(source) = &volume.projected {
-        walk.within("projected", |walk| projected(walk, source, spec));
-    }
+    walk.given("downwardAPI", volume.downward_api.as_ref(), |walk, source| {
+        mode(walk, "defaultMode", source.default_mode);
+        walk.each("items", &source.items, |walk, item| downward(walk, item, spec));
+    });
+    walk.given("projected", volume.projected.as_ref(), |walk, source| projected(walk, source, spec));
     if let Some(source) = &volume.csi {
         walk.form("csi.driver", &source.driver.to_ascii_lowercase(), dns_subdomain);
         if let Some(secret) = &source.node_publish_secret_ref {
@@ -185,9 +181,7 @@ fn downward(walk: &mut Walk, item: &DownwardApiVolumeFile, spec: &PodSpec) {
         walk,
         &[("fieldRef", item.field_ref.is_some()), ("resourceFieldRef", item.resource_field_ref.is_some())],
     );
-    if let Some(field) = &item.field_ref {
-        walk.within("fieldRef", |walk| field_ref(walk, field, &FILE_FIELDS));
-    }
+    walk.given("fieldRef", item.field_ref.as_ref(), |walk, field| field_ref(walk, field, &FILE_FIELDS));
     if let Some(field) = &item.resource_field_ref {
         if field.container_name.is_empty() {
             walk.missing("resourceFieldRef.containerName", "want the name of a container of the pod");
@@ -223,10 +217,8 @@ fn projected(walk: &mut Walk, source: &ProjectedVolumeSource, spec: &PodSpec) {
             walk.form("configMap.name", &map.name, any_name);
             walk.within("configMap", |walk| projected_keys(walk, &map.items));
         }
-        if let Some(fields) = &one.downward_api {
-            walk.within("downwardAPI", |walk| {
-                walk.each("items", &fields.items, |walk, item| downward(walk, item, spec));
-            });
-        }
+        walk.given("downwardAPI", one.downward_api.as_ref(), |walk, fields| {
+            walk.each("items", &fields.items, |walk, item| downward(walk, item, spec));
+        });
     });
 }

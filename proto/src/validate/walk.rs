@@ -84,6 +84,13 @@ impl Walk {
         result
     }
 
+    /// Calls `run` with the value of a field and the field's path, if the field is set.
+    pub fn given<T>(&mut self, field: &str, value: Option<T>, run: impl FnOnce(&mut Walk, T)) {
+        if let Some(value) = value {
+            self.within(field, |walk| run(walk, value));
+        }
+    }
+
     /// Calls `run` for each item of a list, with the item's path.
     pub fn each<'a, T: 'a>(
         &mut self,
