@@ -2,12 +2,13 @@
 #![no_main]
 
 use libfuzzer_sys::fuzz_target;
-use minipod_apiserver_ingress::{ingress::Ingress, objects::Metadata};
+use minipod_apiserver_ingress::ingress::Ingress;
+use minipod_proto::v1::ObjectMeta;
 
 fuzz_target!(|text: &str| {
     let snippet = |place| (format!("nginx.ingress.kubernetes.io/{place}-snippet"), text.to_owned());
-    let annotations = &["server", "configuration", "auth"].map(snippet).into();
-    let ingress =
-        Ingress::read(Metadata { namespace: "a", name: "b", created_ms: 0, annotations }, &Default::default());
+    let annotations = ["server", "configuration", "auth"].map(snippet).into();
+    let meta = ObjectMeta { namespace: "a".into(), name: "b".into(), annotations, ..ObjectMeta::default() };
+    let ingress = Ingress::read(&meta, &Default::default());
     assert!(ingress.notes.iter().all(|note| !note.message.contains(char::is_control)));
 });

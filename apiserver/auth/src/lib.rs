@@ -2,9 +2,8 @@
 //!
 //! Every connection comes through a [`door`], which finds the login of the connection. Every request then passes the
 //! [`guard`], which finds the user and asks the roles ([`minipod_identity::rbac`]) for the rights that [`table`] lists.
-//! `admit.rs` has these checks in their order. Services find the [`Caller`] in the request. `grants.rs` has the rule
-//! that nobody grants more rights than they have. The [`audit`] log gets each request with its outcome.
-//! `recheck.rs` ends a long call whose caller has lost its rights.
+//! `admit.rs` has these checks in their order. Services find the [`Caller`] in the request. The [`audit`] log gets each
+//! request with its outcome. `recheck.rs` ends a long call whose caller has lost its rights.
 #![forbid(unsafe_code)]
 
 mod admit;
@@ -13,8 +12,6 @@ mod authorize;
 mod body;
 pub mod caller;
 pub mod door;
-mod external_ips;
-mod grants;
 pub mod guard;
 mod identify;
 pub mod join_tokens;

@@ -11,7 +11,12 @@ use minipod_proto::{
 use serde_json::Value as Json;
 
 use super::{field::Field, forms};
-use crate::{elements, quota};
+use crate::elements;
+
+const PRIORITY_CLASS: &str = "PriorityClass";
+/// The scopes that minipod enforces. Kubernetes also has `VolumeAttributesClass`, but these classes have no effect.
+const SCOPES: [&str; 6] =
+    ["BestEffort", "NotBestEffort", "Terminating", "NotTerminating", PRIORITY_CLASS, "CrossNamespacePodAffinity"];
 
 /// The resources that a quota with a scope of pods can limit, besides the number of pods.
 const COMPUTE: [&str; 6] = ["cpu", "memory", "requests.cpu", "requests.memory", "limits.cpu", "limits.memory"];
@@ -74,7 +79,7 @@ pub(super) fn quota(old: &Json, spec: &Field) {
     for expression in expressions {
         let operator = expression.get("operator");
         let scope = expression.get("scopeName");
-        let has_names = scope.is(quota::PRIORITY_CLASS) || scope.is("VolumeAttributesClass");
+        let has_names = scope.is(PRIORITY_CLASS) || scope.is("VolumeAttributesClass");
         operator.check(has_names || operator.is("Exists"), "must be 'Exists' for this scope");
         let values = expression.get("values");
         if operator.is("In") || operator.is("NotIn") {
@@ -88,12 +93,12 @@ pub(super) fn quota(old: &Json, spec: &Field) {
 /// Finds the scopes that would have no effect, or another effect than they state.
 fn scopes(list: &Field, scopes: &[Field], hard: &Field) {
     for scope in scopes {
-        scope.one_of(&quota::SCOPES);
+        scope.one_of(&SCOPES);
     }
     let has = |name: &str| scopes.iter().any(|scope| scope.is(name));
     let conflicts = (has("BestEffort") && has("NotBestEffort")) || (has("Terminating") && has("NotTerminating"));
     list.check(!conflicts, "conflicting scopes: no pod has both");
-    if !quota::SCOPES.into_iter().any(has) {
+    if !SCOPES.into_iter().any(has) {
         return;
     }
     let is_best_effort = has("BestEffort");
