@@ -9,6 +9,7 @@
 use std::collections::BTreeMap;
 
 use base64::{Engine, prelude::BASE64_STANDARD};
+use minipod_routing::certificate_names::CA_KEY;
 use rcgen::{
     BasicConstraints, CertificateParams, CidrSubnet, DistinguishedName, DnType, ExtendedKeyUsagePurpose,
     GeneralSubtree, IsCa, Issuer, KeyPair, KeyUsagePurpose, NameConstraints,
@@ -24,7 +25,7 @@ use x509_parser::parse_x509_certificate;
 
 use crate::{
     leaf::{self, DAY, EARLIEST, Pair, Validity},
-    names::{CA_KEY, hex},
+    text::hex,
 };
 
 /// The keys of the ConfigMap's data with the encrypted private keys.

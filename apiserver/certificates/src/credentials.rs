@@ -1,4 +1,4 @@
-//! The values in the Secret [`CREDENTIALS`](crate::names::CREDENTIALS). No message may show them, so these types have
+//! The values in the Secret `minipod-gateway-acme`. No message may show them, so these types have
 //! no `Debug`.
 
 use base64::{

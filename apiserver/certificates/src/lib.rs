@@ -3,7 +3,6 @@
 //!
 //! | module | what it has |
 //! |---|---|
-//! | `names` | the names of the Secrets, and of their keys and annotations |
 //! | `settings` | the administrator's settings, and which hosts are private or public |
 //! | `credentials` | the keys and passwords that go with the settings |
 //! | `record` | the contents of one host's Secret |
@@ -23,7 +22,6 @@ mod authority;
 mod credentials;
 mod decide;
 mod leaf;
-mod names;
 mod record;
 mod schedule;
 mod settings;
@@ -32,9 +30,5 @@ mod text;
 pub use authority::Authority;
 pub use decide::{Situation, Step, retire};
 pub use leaf::{Pair, Validity};
-pub use names::{
-    CA_CONFIG_MAP, CA_KEY, CHAIN_KEY, CHALLENGE_KEY, CREDENTIALS, HOST_ANNOTATION, PRIVATE_KEY, PROBLEM_ANNOTATION,
-    SECRET_PREFIX, STATE_ANNOTATION, secret_name,
-};
 pub use record::{Order, Record};
 pub use settings::{Acme, Method, Settings, machine_roots};

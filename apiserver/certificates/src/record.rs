@@ -2,15 +2,15 @@
 
 use std::{collections::BTreeMap, fmt};
 
-use minipod_routing::table::{Challenge, Row};
-use serde::{Deserialize, Serialize};
-
-use crate::{
-    leaf::{Pair, Validity},
-    names::{
+use minipod_routing::{
+    certificate_names::{
         CHAIN_KEY, CHALLENGE_KEY, HOST_ANNOTATION, PRIVATE_KEY, PROBLEM_ANNOTATION, RENEW_ANNOTATION, STATE_ANNOTATION,
     },
+    table::{Challenge, Row},
 };
+use serde::{Deserialize, Serialize};
+
+use crate::leaf::{Pair, Validity};
 
 /// The key of a Secret's data with the JSON of [`Notes`]. It is no annotation, because an order has a private key.
 const NOTES_KEY: &str = "notes";

@@ -2,6 +2,7 @@
 
 use std::{net::Ipv4Addr, sync::LazyLock, time::Duration};
 
+use minipod_routing::certificate_names::CREDENTIALS;
 use reqwest::Url;
 use ring::digest::{SHA256, digest};
 use rustls::{
@@ -11,8 +12,7 @@ use rustls::{
 
 use crate::{
     credentials::{ExternalAccount, Login, TsigKey},
-    names::{CREDENTIALS, hex},
-    text::printable,
+    text::{hex, printable},
 };
 
 /// The domains that the cluster's CA may always sign for. No public CA signs for them.

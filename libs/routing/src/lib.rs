@@ -10,6 +10,7 @@
 //! | [`conditions`] | the tests of a method, of headers and of a query |
 //! | [`class`] | which Ingresses the gateway serves |
 //! | [`gateway_api`] | the kinds of the Gateway API, and the ports and listeners of Gateways |
+//! | [`certificate_names`] | the names of the Secrets with the cluster's certificates |
 //! | [`pool`] | the addresses that move between the nodes |
 //! | [`control`] | the questions that an agent asks its gateway |
 //!
@@ -18,6 +19,7 @@
 //! A new field is left out while it is empty, so that an older gateway still serves the sites that do not use it.
 #![forbid(unsafe_code)]
 
+pub mod certificate_names;
 pub mod class;
 pub mod conditions;
 pub mod control;

@@ -1,4 +1,4 @@
-//! The names that certificates have in the store. All objects lie in the namespace [`minipod_routing::NAMESPACE`].
+//! The names that certificates have in the store. All objects lie in the namespace [`crate::NAMESPACE`].
 
 use ring::digest::{SHA256, digest};
 
@@ -17,7 +17,7 @@ pub const STATE_ANNOTATION: &str = "minipod.dev/certificate-state";
 /// The annotation of a Secret with the reason why the host lacks a better certificate. It exists only after a failure.
 pub const PROBLEM_ANNOTATION: &str = "minipod.dev/certificate-problem";
 /// The annotation with which `minictl gateway renew` asks for a new certificate. The next attempt removes it.
-pub(crate) const RENEW_ANNOTATION: &str = "minipod.dev/renew";
+pub const RENEW_ANNOTATION: &str = "minipod.dev/renew";
 /// The Secret with the administrator's credentials for the CA and for the DNS.
 pub const CREDENTIALS: &str = "minipod-gateway-acme";
 /// The ConfigMap with the certificate of the CA for browsers.
@@ -27,8 +27,6 @@ pub const CA_KEY: &str = "ca.crt";
 
 /// The number of a host's characters that its Secret's name shows.
 const SHOWN: usize = 40;
-/// The bytes of the hash in a name. Nobody can find a host with the same 128 bits as another team's host.
-const HASH_BYTES: usize = 16;
 
 /// The name of the Secret with the cluster's certificate for a host. The host "" stands for the default certificate.
 #[must_use]
@@ -38,12 +36,9 @@ pub fn secret_name(host: &str) -> String {
     }
     let is_kept = |letter: char| letter.is_ascii_lowercase() || letter.is_ascii_digit();
     let shown: String = host.chars().take(SHOWN).map(|letter| if is_kept(letter) { letter } else { '-' }).collect();
-    let hash = digest(&SHA256, host.as_bytes());
-    format!("{SECRET_PREFIX}{}-{}", shown.trim_matches('-'), hex(&hash.as_ref()[..HASH_BYTES]))
-}
-
-pub(crate) fn hex(bytes: &[u8]) -> String {
-    bytes.iter().map(|byte| format!("{byte:02x}")).collect()
+    // Nobody can find a host with the same 128 bits as another team's host.
+    let hash = digest(&SHA256, host.as_bytes()).as_ref().first_chunk().copied().map_or(0, u128::from_be_bytes);
+    format!("{SECRET_PREFIX}{}-{hash:032x}", shown.trim_matches('-'))
 }
 
 #[cfg(test)]
@@ -58,6 +53,7 @@ mod tests {
         let hosts = ["", "default", "a.b", "a-b", "*.a.b", "*", "Ä", &long, &other];
         let names: BTreeSet<String> = hosts.into_iter().map(secret_name).collect();
         assert_eq!(names.len(), hosts.len());
+        assert_eq!(secret_name("a.b"), "minipod-gateway-tls-a-b-2e7336dc8eba87ef472df568c35482ab");
         for name in names {
             assert!(name.bytes().all(|byte| matches!(byte, b'a'..=b'z' | b'0'..=b'9' | b'-')), "{name}");
             assert!(name.len() <= 253 && !name.ends_with('-'), "{name}");
