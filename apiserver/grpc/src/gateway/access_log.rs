@@ -5,7 +5,7 @@ use std::{collections::BTreeMap, sync::Arc, time::Duration};
 use bytes::Bytes;
 use futures_util::{StreamExt, stream};
 use minipod_api_types::ClusterView;
-use minipod_apiserver_nodes::gateway::GatewayTable;
+use minipod_apiserver_ingress::table::GatewayTable;
 use minipod_apiserver_storage::error::ApiError;
 use minipod_apiserver_tunnels::Tunnels;
 use minipod_proto::{
@@ -36,7 +36,8 @@ pub(super) struct GatewayNode {
 pub(super) fn nodes(view: &dyn ClusterView, table: &GatewayTable) -> Vec<GatewayNode> {
     let all = view.list(Kind::Node, "");
     let chosen = all.iter().filter_map(|node| node.as_node()).filter(|node| table.is_for(node.name()));
-    let running = chosen.filter(|node| node.status().gateway.as_ref().is_some_and(|it| !it.address.is_empty()));
+    let running =
+        chosen.filter(|node| node.status().gateway.as_ref().is_some_and(|gateway| !gateway.address.is_empty()));
     running.map(|node| GatewayNode { name: node.name().to_owned(), is_ready: node.is_ready() }).collect()
 }
 

@@ -1,20 +1,17 @@
 //! The service Gateway: answers users' questions about the gateway, which serves Ingresses and Gateways.
-//!
-//! | module | what it does |
-//! |---|---|
-//! | `explain` | follows a request from the nodes to the pods, for `minictl why` |
-//! | `access_log` | collects the requests for an Ingress or a route from the nodes, for `minictl logs` |
-//! | `ingress` | reads the class and the hosts of an Ingress |
+//! [`minipod_apiserver_ingress::explain`] has the answers for `minictl why`.
 
 mod access_log;
-mod explain;
-mod ingress;
 
 use std::sync::Arc;
 
 use minipod_api_types::{ClusterView, SharedObject};
 use minipod_apiserver_auth::{caller::Caller, table::Right};
-use minipod_apiserver_nodes::gateway::{GatewayTable, GatewayTables};
+use minipod_apiserver_ingress::{
+    explain::{self, ExplanationFacts, IngressSummary, RequestUrl},
+    table::GatewayTable,
+};
+use minipod_apiserver_nodes::gateway::GatewayTables;
 use minipod_apiserver_storage::{error::ApiError, keys};
 use minipod_apiserver_tunnels::Tunnels;
 use minipod_apiserver_write::chain::WriteChain;
@@ -25,9 +22,6 @@ use minipod_proto::{
 };
 use minipod_routing::gateway_api::{ApiKind, GROUP, Source};
 use tonic::{Request, Response, Status};
-
-use explain::{Facts, Url};
-use ingress::IngressSummary;
 
 /// The service Gateway.
 pub struct GatewayApi {
@@ -44,8 +38,7 @@ impl GatewayApi {
 
     /// Waits until the cache has all earlier writes, and returns the newest table.
     async fn table(&self) -> Result<Arc<GatewayTable>, Status> {
-        let registry = &self.chain.registry;
-        registry.cache.reach(registry.storage.revision().await.map_err(ApiError::from)?).await?;
+        self.chain.registry.catch_up().await?;
         let table = self.tables.borrow().clone();
         table.ok_or_else(|| Status::unavailable("this API server has just started, and has not read the Ingresses yet"))
     }
@@ -105,12 +98,13 @@ impl GatewayApi {
                 chain.access.check(&user, &[right]).is_ok()
             };
             let view = &*chain.registry.cache;
-            let facts = Facts { view, table: &table, now: minipod_clock::now().into(), may_read: &may_read };
+            let facts = ExplanationFacts { view, table: &table, now: minipod_clock::now().into(), may_read: &may_read };
             let steps = match (source, ingress) {
                 (Some(source), _) => explain::api_object(&facts, &source),
                 (None, Some(ingress)) => explain::ingress(&facts, &IngressSummary::read(&ingress)),
                 (None, None) => {
-                    return Url::parse(&url).map(|url| explain::url(&facts, &url)).map_err(ApiError::Invalid);
+                    let url = RequestUrl::parse(&url).map_err(|error| ApiError::Invalid(error.to_string()));
+                    return url.map(|url| explain::url(&facts, &url));
                 }
             };
             Ok(RouteExplanation { steps, addresses: Vec::new() })
@@ -139,6 +133,7 @@ impl GatewayApi {
             return Err(ApiError::Precondition(format!("the gateway has no log: {problem}")).into());
         }
         let nodes = access_log::nodes(cache, &table);
+        drop(table);
         Ok(Response::new(access_log::collect(&self.tunnels, nodes, &source, cursors).await?))
     }
 }

@@ -2,13 +2,7 @@
 
 use std::{collections::BTreeSet, net::Ipv4Addr, ops::Bound};
 
-use minipod_apiserver_ingress::{
-    gateway_api::{
-        ApiObject,
-        status::{PROGRAMMED, Status},
-    },
-    note::{Note, Stage},
-};
+use minipod_api_types::Service;
 use minipod_proto::Kind;
 use minipod_routing::{
     CLASS, CONTROLLER, HTTP_PORT, HTTPS_PORT,
@@ -21,16 +15,20 @@ use minipod_routing::{
 };
 
 use super::{
-    Url, backend, certificate,
-    facts::{Facts, Steps, Verdict, listed},
+    RequestUrl, backend, certificate,
+    facts::{ExplanationFacts, Steps, Verdict, listed},
     nodes, route,
+};
+use crate::{
+    gateway_api::{ApiObject, service::key_for, status::PROGRAMMED},
+    note::{Note, Stage},
 };
 
 /// Maximum number of Gateways or routes that the explanation of one URL follows.
 const MAX_OBJECTS: usize = 3;
 const STAGES: [Stage; 5] = [Stage::Listener, Stage::Certificate, Stage::Route, Stage::Service, Stage::Endpoints];
 
-impl Facts<'_> {
+impl ExplanationFacts<'_> {
     /// The rows whose keys begin with `start`.
     fn rows_below<'s>(&'s self, start: &'s str) -> impl Iterator<Item = Row> + 's {
         let rows = self.table.rows.range::<str, _>((Bound::Included(start), Bound::Unbounded));
@@ -42,10 +40,8 @@ impl Facts<'_> {
         self.rows_below(&format!("{PORT_PREFIX}{start}")).filter_map(port).collect()
     }
 
-    fn api_object(&self, source: &Source) -> Option<(ApiObject, Status)> {
-        let stored = self.view.get(Kind::Custom, &source.stored_key())?;
-        let content = &stored.as_document()?.content;
-        Some((ApiObject::read(source.kind, stored.meta(), content), Status::read(content)))
+    fn api_object(&self, source: &Source) -> Option<ApiObject> {
+        self.view.get(Kind::Custom, &source.stored_key()).map(|stored| ApiObject::of(source.kind, &stored))
     }
 
     fn all_notes(&self, source: &str) -> Vec<&Note> {
@@ -59,11 +55,11 @@ fn gateway_of(port: &Port) -> Source {
 }
 
 /// Checks a Gateway, or each rule of a route.
-pub(super) fn object(facts: &Facts, source: &Source, steps: &mut Steps) {
+pub(super) fn object(facts: &ExplanationFacts, source: &Source, steps: &mut Steps) {
     let key = source.to_string();
     let gateways: BTreeSet<Source> = match facts.api_object(source) {
         _ if source.kind == ApiKind::Gateway => [source.clone()].into(),
-        found => found.iter().flat_map(|(route, _)| route.parents()).collect(),
+        found => found.iter().flat_map(ApiObject::parents).collect(),
     };
     if gateways.is_empty() {
         return steps.wrong("route", "the route names no Gateway in spec.parentRefs");
@@ -86,8 +82,9 @@ pub(super) fn object(facts: &Facts, source: &Source, steps: &mut Steps) {
         for port in facts.ports(&format!("{}:", gateway.key())) {
             for listener in &port.listeners {
                 let start = format!("{SITE_PREFIX}{}/", listener.name);
-                let sites =
-                    facts.rows_below(&start).filter_map(|row| if let Row::Site(it) = row { Some(it) } else { None });
+                let sites = facts
+                    .rows_below(&start)
+                    .filter_map(|row| if let Row::Site(site) = row { Some(site) } else { None });
                 let sites: Vec<Site> = sites.collect();
                 let routes = sites.iter().flat_map(|site| site.routes.iter().map(move |route| (site, route)));
                 if gateway == source {
@@ -116,12 +113,10 @@ pub(super) fn object(facts: &Facts, source: &Source, steps: &mut Steps) {
 }
 
 /// Adds the step `address`. Returns the addresses, unless minipod does not serve the Gateway.
-fn check_gateway(facts: &Facts, source: &Source, steps: &mut Steps) -> Option<Vec<String>> {
+fn check_gateway(facts: &ExplanationFacts, source: &Source, steps: &mut Steps) -> Option<Vec<String>> {
     let (key, text) = (source.key(), source.to_string());
     let may_read = (facts.may_read)(Kind::Custom, &text);
-    let Some((gateway, status)) =
-        facts.api_object(source).filter(|_| may_read || facts.table.notes.contains_key(&text))
-    else {
+    let Some(gateway) = facts.api_object(source).filter(|_| may_read || facts.table.notes.contains_key(&text)) else {
         let or = if may_read { "" } else { " of minipod's classes" };
         steps.wrong("address", format!("there is no Gateway {key}{or}"));
         return None;
@@ -130,8 +125,8 @@ fn check_gateway(facts: &Facts, source: &Source, steps: &mut Steps) -> Option<Ve
         steps.wrong("address", format!("the Gateway {key} {}", class_problem(facts, &gateway)));
         return None;
     }
-    let addresses: Vec<String> = status.addresses().map(str::to_owned).collect();
-    match status.conditions.iter().find(|condition| condition.r#type == PROGRAMMED) {
+    let addresses: Vec<String> = gateway.status.addresses().map(str::to_owned).collect();
+    match gateway.status.conditions.iter().find(|condition| condition.r#type == PROGRAMMED) {
         Some(programmed) if programmed.status == "True" => {
             let is_inside = addresses.iter().any(|address| is_cluster_ip(facts, source, address));
             let is_shared = facts
@@ -155,18 +150,17 @@ fn check_gateway(facts: &Facts, source: &Source, steps: &mut Steps) -> Option<Ve
     Some(addresses)
 }
 
-fn is_cluster_ip(facts: &Facts, gateway: &Source, address: &str) -> bool {
-    let name = minipod_apiserver_ingress::gateway_api::service::name_for(&gateway.name);
-    let service = facts.view.get(Kind::Service, &format!("{}/{name}", gateway.namespace));
-    service.is_some_and(|service| minipod_api_types::Service::of(&service).spec.cluster_ip == address)
+fn is_cluster_ip(facts: &ExplanationFacts, gateway: &Source, address: &str) -> bool {
+    facts.view.get_typed::<Service>(&key_for(gateway)).is_some_and(|service| service.spec.cluster_ip == address)
 }
 
-fn class_problem(facts: &Facts, gateway: &ApiObject) -> String {
+fn class_problem(facts: &ExplanationFacts, gateway: &ApiObject) -> String {
     let name = gateway.class().unwrap_or_default();
-    let Some((class, status)) = facts.api_object(&Source::new(ApiKind::GatewayClass, "", name)) else {
+    let Some(class) = facts.api_object(&Source::new(ApiKind::GatewayClass, "", name)) else {
         return format!("has the class {name}, and there is no such GatewayClass. minipod's class is {CLASS}");
     };
-    match (class.controller().unwrap_or_default(), status.conditions.iter().find(|it| it.status == "False")) {
+    let refusal = class.status.conditions.iter().find(|condition| condition.status == "False");
+    match (class.controller().unwrap_or_default(), refusal) {
         (CONTROLLER, Some(refusal)) => format!("has the class {name}, which is not accepted: {}", refusal.message),
         (CONTROLLER, None) => "is too new for the API server. Ask again in a moment".to_owned(),
         (other, _) => format!("has the class {name} of the controller {other}. minipod's class is {CLASS}"),
@@ -185,7 +179,7 @@ fn listener_text(port: &Port, listener: &Listener) -> String {
 }
 
 fn follow(
-    facts: &Facts,
+    facts: &ExplanationFacts,
     site: &Site,
     route: &Route,
     callers: &[Ipv4Addr],
@@ -197,7 +191,7 @@ fn follow(
 }
 
 /// Follows a request that the nodes' ports lead to a Gateway.
-pub(super) fn shared_url(facts: &Facts, url: &Url, site: &Site, gateway: &str, steps: &mut Steps) {
+pub(super) fn shared_url(facts: &ExplanationFacts, url: &RequestUrl, site: &Site, gateway: &str, steps: &mut Steps) {
     let number = if url.is_https { HTTPS_PORT } else { HTTP_PORT };
     nodes::check(facts, &[number], &[], steps);
     match facts.row(&format!("{PORT_PREFIX}{}", Port::name_of(gateway, number))) {
@@ -208,12 +202,16 @@ pub(super) fn shared_url(facts: &Facts, url: &Url, site: &Site, gateway: &str, s
 }
 
 /// The sites of the listener that gets a URL, the most specific first.
-fn sites_for<'a>(facts: &'a Facts, listener: &'a Listener, url: &'a Url) -> impl Iterator<Item = Site> + 'a {
+fn sites_for<'a>(
+    facts: &'a ExplanationFacts,
+    listener: &'a Listener,
+    url: &'a RequestUrl,
+) -> impl Iterator<Item = Site> + 'a {
     listener.sites(&url.host).filter_map(|name| facts.site(&name))
 }
 
 /// Whether the caller may read the Gateway, or one of its routes for the URL's host.
-fn is_visible(facts: &Facts, port: &Port, url: &Url) -> bool {
+fn is_visible(facts: &ExplanationFacts, port: &Port, url: &RequestUrl) -> bool {
     let sites = port.listener(&url.host).into_iter().flat_map(|listener| sites_for(facts, listener, url));
     let sources: BTreeSet<String> = sites.flat_map(|site| site.routes).map(|route| route.source).collect();
     sources.iter().chain([&gateway_of(port).to_string()]).any(|source| (facts.may_read)(Kind::Custom, source))
@@ -222,11 +220,17 @@ fn is_visible(facts: &Facts, port: &Port, url: &Url) -> bool {
 /// Follows a request through the Gateways that name its host, or that have it as their address. Without any such
 /// Gateway, it adds no step and returns `None`. Otherwise it returns their addresses. `has_default` says whether an
 /// Ingress has the requests for all other hosts.
-pub(super) fn own_url(facts: &Facts, url: &Url, has_default: bool, steps: &mut Steps) -> Option<Vec<String>> {
+pub(super) fn own_url(
+    facts: &ExplanationFacts,
+    url: &RequestUrl,
+    has_default: bool,
+    steps: &mut Steps,
+) -> Option<Vec<String>> {
     let ports = facts.ports("");
     let is_address = url.host.parse::<Ipv4Addr>().is_ok();
     let has_address = |port: &Port| {
-        is_address && facts.api_object(&gateway_of(port)).is_some_and(|(_, it)| it.addresses().any(|it| it == url.host))
+        let gateway = if is_address { facts.api_object(&gateway_of(port)) } else { None };
+        gateway.is_some_and(|gateway| gateway.status.addresses().any(|address| address == url.host))
     };
     // The longest host of a listener or of a route that stands for the URL's.
     let fit = |port: &Port| {
@@ -264,13 +268,13 @@ pub(super) fn own_url(facts: &Facts, url: &Url, has_default: bool, steps: &mut S
 }
 
 /// Explains the routes that name the URL's host. Returns whether there is one.
-fn unserved_routes(facts: &Facts, url: &Url, steps: &mut Steps) -> bool {
+fn unserved_routes(facts: &ExplanationFacts, url: &RequestUrl, steps: &mut Steps) -> bool {
     let mut found = 0;
     for stored in facts.view.list(Kind::Custom, "") {
         if let Some(Source { kind, .. }) =
-            Source::of_stored_key(&stored.key()).filter(|it| ApiKind::ROUTES.contains(&it.kind))
+            Source::of_stored_key(&stored.key()).filter(|source| ApiKind::ROUTES.contains(&source.kind))
         {
-            let route = ApiObject::read(kind, stored.meta(), stored.as_document().map_or("", |it| &it.content));
+            let route = ApiObject::of(kind, &stored);
             let names_host = route.hosts().iter().any(|host| covers(host, &url.host));
             if found < MAX_OBJECTS && names_host && (facts.may_read)(Kind::Custom, &route.source.to_string()) {
                 steps.warning("route", format!("the {} {} names this host:", kind.name(), route.source.key()));
@@ -283,7 +287,7 @@ fn unserved_routes(facts: &Facts, url: &Url, steps: &mut Steps) -> bool {
 }
 
 /// `shared` is the site at the nodes' ports that has led the request to the Gateway.
-fn through_port(facts: &Facts, port: &Port, url: &Url, shared: Option<&Site>, steps: &mut Steps) {
+fn through_port(facts: &ExplanationFacts, port: &Port, url: &RequestUrl, shared: Option<&Site>, steps: &mut Steps) {
     let Some(listener) = port.listener(&url.host) else {
         return steps.wrong("listener", format!("no listener at port {} has the host {}", port.number, url.host));
     };
@@ -304,7 +308,7 @@ fn through_port(facts: &Facts, port: &Port, url: &Url, shared: Option<&Site>, st
     for (position, site) in sites_for(facts, listener, url).enumerate() {
         let matcher = Matcher::new(&site.routes);
         let may_keep =
-            |index| position == 0 && matcher.as_ref().is_ok_and(|it| it.may_keep(index, &request, &url.path));
+            |index| position == 0 && matcher.as_ref().is_ok_and(|matcher| matcher.may_keep(index, &request, &url.path));
         match matcher.as_ref().map(|matcher| matcher.choose_for(&request)) {
             Ok(Choice::Route(index)) if path::has_dots(&path) && !may_keep(index) => {
                 return steps.wrong("route", format!("the gateway answers 400: {}", path::BadPath::HiddenDots.text()));

@@ -1,22 +1,24 @@
 //! Breaks one part of a healthy cluster at a time, and checks the first wrong step.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use minipod_api_types::{ClusterView, SharedObject};
-use minipod_apiserver_certificates::{PROBLEM_ANNOTATION, secret_name};
-use minipod_apiserver_nodes::gateway::GatewayTable;
+use minipod_apiserver_ingress::{
+    explain::{ExplanationFacts, IngressSummary, RequestUrl, ingress, url},
+    note::{Note, Stage},
+    table::GatewayTable,
+};
 use minipod_proto::{
-    features, manifest,
+    Kind, features, manifest,
     selector::LabelSelector,
-    v1::{Node, NodeGateway, Object, Time},
+    v1::{Node, NodeGateway, Object, Time, route_explanation::Step},
 };
 use minipod_routing::{
+    certificate_names::{PROBLEM_ANNOTATION, secret_name},
     gateway_api::{Listener, Port},
-    route::{BasicAuth, Forward, PathMatch},
-    table::{Backend, Certificate, Row},
+    route::{Action, BasicAuth, Forward, PathMatch, Route},
+    table::{Backend, Certificate, Row, Site},
 };
-
-use super::*;
 
 const URL: &str = "https://Shop.example:8443/cart/../cart/1?a=b";
 const HOST: &str = "shop.example";
@@ -153,10 +155,11 @@ impl World {
     /// Explains a URL, or the Ingress with this key.
     fn explain(&self, subject: &str) -> Vec<Step> {
         let may_read = |_: Kind, key: &str| self.home.is_none_or(|home| key.starts_with(&format!("{home}/")));
-        let facts = Facts { view: self, table: &self.table, now: Time::from_unix(NOW_S, 0), may_read: &may_read };
+        let facts =
+            ExplanationFacts { view: self, table: &self.table, now: Time::from_unix(NOW_S, 0), may_read: &may_read };
         match self.get(Kind::Ingress, subject) {
             Some(stored) => ingress(&facts, &IngressSummary::read(&stored)),
-            None => url(&facts, &Url::parse(subject).expect("a URL")).steps,
+            None => url(&facts, &RequestUrl::parse(subject).expect("a URL")).steps,
         }
     }
 
@@ -242,6 +245,14 @@ fn the_first_wrong_step_is_the_broken_part() {
 }
 
 #[test]
+fn the_problem_of_a_gateway_that_listens_is_a_warning() {
+    let mut world = World::healthy();
+    world.node(|node| node.status_mut().gateway = gateway("10.0.0.2", &[80, 443], "routes do not follow changes"));
+    assert!(world.text(URL).contains("the gateway on n has a problem: routes do not follow changes"));
+    assert_eq!(world.first_wrong(URL), "");
+}
+
+#[test]
 fn the_path_and_the_host_choose_as_in_a_gateway() {
     let mut world = World::healthy();
     world.route(|route| {
@@ -263,7 +274,7 @@ fn the_path_and_the_host_choose_as_in_a_gateway() {
     assert!(world.text(URL).contains("gets 401") && !world.text(URL).contains("HASH"));
     assert_eq!(world.first_wrong(KEY), "service: another Service is missing");
     for bad in ["shop.example", "ftp://shop.example/", "http:///a", "http://a b/", &"a".repeat(9_000)] {
-        assert!(Url::parse(bad).is_err_and(|problem| problem.starts_with("url: ")), "{bad}");
+        assert!(RequestUrl::parse(bad).is_err_and(|problem| problem.to_string().starts_with("url: ")), "{bad}");
     }
 }
 

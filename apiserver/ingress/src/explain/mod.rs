@@ -4,6 +4,7 @@
 //! | module | its steps |
 //! |---|---|
 //! | `facts` | none: it has the inputs, and the list of steps |
+//! | `summary` | none: it reads the class and the hosts of an Ingress |
 //! | `nodes` | address, listener |
 //! | `certificate` | certificate |
 //! | `route` | route, guard |
@@ -16,12 +17,11 @@ mod facts;
 mod gateways;
 mod nodes;
 mod route;
-#[cfg(test)]
-mod tests;
+mod summary;
 
 use std::collections::BTreeSet;
 
-use minipod_apiserver_ingress::note::{Note, Stage};
+use http::Uri;
 use minipod_proto::{
     Kind,
     v1::{RouteExplanation, route_explanation::Step},
@@ -35,11 +35,12 @@ use minipod_routing::{
     route::{Action, Route},
     table::Site,
 };
-use tonic::codegen::http::Uri;
 
-use super::ingress::IngressSummary;
-pub(super) use facts::Facts;
+pub use facts::ExplanationFacts;
 use facts::{Steps, Verdict};
+pub use summary::IngressSummary;
+
+use crate::note::{Note, Stage};
 
 /// Maximum number of an Ingress's paths that an explanation follows.
 const MAX_ROUTES: usize = 100;
@@ -48,7 +49,7 @@ const URL_BYTES: usize = 8_192;
 
 /// The parts of a URL that choose a route.
 #[derive(Debug)]
-pub(super) struct Url {
+pub struct RequestUrl {
     is_https: bool,
     host: String,
     /// Counts only for the own address of a Gateway. A port of another machine may lead to those of the nodes.
@@ -56,25 +57,39 @@ pub(super) struct Url {
     path: String,
 }
 
-impl Url {
-    pub fn parse(text: &str) -> Result<Url, String> {
+/// A text that is no URL of a request.
+#[derive(Debug, thiserror::Error)]
+pub enum InvalidUrl {
+    /// It has this number of bytes.
+    #[error("url: {0} bytes, want at most {most}", most = URL_BYTES)]
+    TooLong(usize),
+    /// It lacks the scheme or the host.
+    #[error("url: {0:?}, want one such as https://shop.example.org/cart")]
+    Malformed(String),
+}
+
+impl RequestUrl {
+    /// Reads a URL.
+    ///
+    /// # Errors
+    /// When the text is too long, or no URL of HTTP or HTTPS.
+    pub fn parse(text: &str) -> Result<RequestUrl, InvalidUrl> {
         if text.len() > URL_BYTES {
-            return Err(format!("url: {} bytes, want at most {URL_BYTES}", text.len()));
+            return Err(InvalidUrl::TooLong(text.len()));
         }
         let uri = text.parse::<Uri>().ok().filter(|uri| matches!(uri.scheme_str(), Some("http" | "https")));
         let url = uri.and_then(|uri| {
             let host = matching::host_name(uri.host()?).into_owned();
             let is_https = uri.scheme_str() == Some("https");
             let port = uri.port_u16().unwrap_or(if is_https { HTTPS_PORT } else { HTTP_PORT });
-            Some(Url { is_https, host, port, path: uri.path().to_owned() })
+            Some(RequestUrl { is_https, host, port, path: uri.path().to_owned() })
         });
-        url.filter(|url| !url.host.is_empty())
-            .ok_or_else(|| format!("url: {text:?}, want one such as https://shop.example.org/cart"))
+        url.filter(|url| !url.host.is_empty()).ok_or_else(|| InvalidUrl::Malformed(text.to_owned()))
     }
 }
 
 /// Follows one request.
-pub(super) fn url(facts: &Facts, url: &Url) -> RouteExplanation {
+pub fn url(facts: &ExplanationFacts, url: &RequestUrl) -> RouteExplanation {
     let mut steps = Steps::default();
     let site = matching::site_for(&url.host, |host| facts.site(host));
     if let Some((site, gateway)) = site.as_ref().and_then(|site| Some((site, site.gateway.as_ref()?))) {
@@ -91,13 +106,13 @@ pub(super) fn url(facts: &Facts, url: &Url) -> RouteExplanation {
 }
 
 /// Checks a Gateway, or each rule of a route.
-pub(super) fn api_object(facts: &Facts, source: &Source) -> Vec<Step> {
+pub fn api_object(facts: &ExplanationFacts, source: &Source) -> Vec<Step> {
     let mut steps = Steps::default();
     gateways::object(facts, source, &mut steps);
     steps.into()
 }
 
-fn url_of_ingress(facts: &Facts, url: &Url, site: Option<Site>) -> Vec<Step> {
+fn url_of_ingress(facts: &ExplanationFacts, url: &RequestUrl, site: Option<Site>) -> Vec<Step> {
     let mut steps = Steps::default();
     let routes = site.as_ref().map_or(&[][..], |site| &site.routes);
     let all_sources: BTreeSet<&str> = routes.iter().map(|route| route.source.as_str()).collect();
@@ -119,7 +134,7 @@ fn url_of_ingress(facts: &Facts, url: &Url, site: Option<Site>) -> Vec<Step> {
     match choose(site, url) {
         Ok(route) if sources.contains(&route.source.as_str()) => {
             if route.needs_https && !url.is_https {
-                let Url { host, path, .. } = url;
+                let RequestUrl { host, path, .. } = url;
                 steps.passes("route", format!("the gateway redirects to https://{host}{path} (308), and then:"));
                 nodes::check_port(facts, HTTPS_PORT, &notes, &mut steps);
                 check_tls(facts, site, host, &notes, Verdict::Wrong, &mut steps);
@@ -144,7 +159,7 @@ fn url_of_ingress(facts: &Facts, url: &Url, site: Option<Site>) -> Vec<Step> {
     steps.into()
 }
 
-fn check_tls(facts: &Facts, site: &Site, host: &str, notes: &[&Note], worst: Verdict, steps: &mut Steps) {
+fn check_tls(facts: &ExplanationFacts, site: &Site, host: &str, notes: &[&Note], worst: Verdict, steps: &mut Steps) {
     match site.passthrough {
         Some(_) => steps.passes("certificate", "the gateway passes TLS through, so the pod shows its own certificate"),
         None => certificate::check(facts, site, host, notes, worst, steps),
@@ -152,7 +167,7 @@ fn check_tls(facts: &Facts, site: &Site, host: &str, notes: &[&Note], worst: Ver
 }
 
 /// The route that a gateway chooses, or else the gateway's own answer with its reason.
-fn choose<'a>(site: &'a Site, url: &Url) -> Result<&'a Route, String> {
+fn choose<'a>(site: &'a Site, url: &RequestUrl) -> Result<&'a Route, String> {
     if let Some(route) = site.passthrough.as_deref().filter(|_| url.is_https) {
         return Ok(route);
     }
@@ -173,7 +188,7 @@ fn choose<'a>(site: &'a Site, url: &Url) -> Result<&'a Route, String> {
 }
 
 /// Checks each host and each path of an Ingress.
-pub(super) fn ingress(facts: &Facts, ingress: &IngressSummary) -> Vec<Step> {
+pub fn ingress(facts: &ExplanationFacts, ingress: &IngressSummary) -> Vec<Step> {
     let mut steps = Steps::default();
     let key = ingress.key.as_str();
     let Some(all_notes) = facts.table.notes.get(key) else {

@@ -3,13 +3,16 @@
 use std::collections::HashSet;
 
 use minipod_api_types::ClusterView;
-use minipod_apiserver_ingress::note::{Note, Stage};
-use minipod_apiserver_nodes::gateway::GatewayTable;
 use minipod_proto::{
     Kind,
     v1::{Time, route_explanation::Step},
 };
 use minipod_routing::table::{Row, SITE_PREFIX, Site};
+
+use crate::{
+    note::{Note, Stage},
+    table::GatewayTable,
+};
 
 /// Maximum number of steps. With it, an answer fits into one message of gRPC.
 const MAX_STEPS: usize = 1_000;
@@ -19,16 +22,19 @@ const TEXT_CHARS: usize = 800;
 const MAX_NAMES: usize = 5;
 
 /// All that an explanation may use.
-pub(crate) struct Facts<'a> {
+pub struct ExplanationFacts<'a> {
+    /// The objects of the cluster.
     pub view: &'a dyn ClusterView,
+    /// The table that the gateways have.
     pub table: &'a GatewayTable,
+    /// The time.
     pub now: Time,
     /// Whether the caller may read the object with this key. For [`Kind::Custom`] the key is the text of a source. No
     /// step names an object of another team.
     pub may_read: &'a dyn Fn(Kind, &str) -> bool,
 }
 
-impl<'a> Facts<'a> {
+impl<'a> ExplanationFacts<'a> {
     pub(super) fn row(&self, key: &str) -> Option<Row> {
         Row::from_json(self.table.rows.get(key)?).ok()
     }

@@ -5,7 +5,6 @@ use std::{
     net::{Ipv4Addr, SocketAddr},
 };
 
-use minipod_apiserver_ingress::note::{Note, Stage};
 use minipod_decisions::{
     policies::{Connection, End, NamespacePolicies, address_of},
     sleep::{Wake, decide_for_gateway, explains_lack_of_pods},
@@ -14,10 +13,11 @@ use minipod_proto::{Kind, Resource, policies::NamedPort};
 use minipod_routing::{
     NAMESPACE, POD_LABEL,
     route::{Action, Route},
-    table::{Backend, Row},
+    table::{BACKEND_PREFIX, Backend, Row},
 };
 
-use super::facts::{Facts, Steps, Verdict, listed};
+use super::facts::{ExplanationFacts, Steps, Verdict, listed};
+use crate::note::{Note, Stage};
 
 /// The numbers of endpoints and of gateways for which the step `policy` checks each connection.
 const MAX_ENDPOINTS: usize = 50;
@@ -28,7 +28,7 @@ const NAME_LABEL: &str = "kubernetes.io/metadata.name";
 /// Adds the steps for each backend of a route that is not in `checked` yet. `gateways` has the addresses from which the
 /// gateways call pods.
 pub(super) fn check_all(
-    facts: &Facts,
+    facts: &ExplanationFacts,
     route: &Route,
     host: &str,
     gateways: &[Ipv4Addr],
@@ -56,7 +56,14 @@ pub(super) fn check_all(
     }
 }
 
-fn check(facts: &Facts, source: &str, backend: &str, notes: &[&Note], gateways: &[Ipv4Addr], steps: &mut Steps) {
+fn check(
+    facts: &ExplanationFacts,
+    source: &str,
+    backend: &str,
+    notes: &[&Note],
+    gateways: &[Ipv4Addr],
+    steps: &mut Steps,
+) {
     let (service, port) = backend.rsplit_once(':').unwrap_or((backend, ""));
     let (namespace, name) = service.split_once('/').unwrap_or(("", service));
     let is_fatal = |stage| notes.iter().any(|note| note.stage == stage && note.is_fatal);
@@ -72,7 +79,7 @@ fn check(facts: &Facts, source: &str, backend: &str, notes: &[&Note], gateways: 
         return steps.wrong("service", format!("there is no Service {service}"));
     }
     steps.passes("service", format!("the Service {service} has the port {port}"));
-    let endpoints = match facts.row(&format!("backend/{backend}")) {
+    let endpoints = match facts.row(&format!("{BACKEND_PREFIX}{backend}")) {
         Some(Row::Backend(Backend { wake: Some(wake), ignored, .. })) => {
             let advice = format!("minictl why service/{name} -n {namespace}");
             let request = if ignored.is_some() { "a request that counts as use" } else { "a request" };
@@ -113,7 +120,7 @@ impl<'a> Refusals<'a> {
     }
 
     /// Adds a step if there are refusals. The rule that would help has the field `field` and the peers `peers`.
-    fn tell(&self, facts: &Facts, effect: &str, field: &str, peers: &str, steps: &mut Steps) {
+    fn tell(&self, facts: &ExplanationFacts, effect: &str, field: &str, peers: &str, steps: &mut Steps) {
         let Some(port) = self.endpoints.first().map(SocketAddr::port) else { return };
         let readable: Vec<_> = self.policies.iter().filter(|key| (facts.may_read)(Kind::NetworkPolicy, key)).collect();
         let subject = match readable[..] {
@@ -126,7 +133,13 @@ impl<'a> Refusals<'a> {
     }
 }
 
-fn policy(facts: &Facts, namespace: &str, endpoints: &[SocketAddr], gateways: &[Ipv4Addr], steps: &mut Steps) {
+fn policy(
+    facts: &ExplanationFacts,
+    namespace: &str,
+    endpoints: &[SocketAddr],
+    gateways: &[Ipv4Addr],
+    steps: &mut Steps,
+) {
     if gateways.is_empty() {
         return;
     }
@@ -167,7 +180,7 @@ fn policy(facts: &Facts, namespace: &str, endpoints: &[SocketAddr], gateways: &[
 }
 
 /// A stopped workload has no endpoints, so this makes the decision that a request would meet.
-fn policy_of_wake(facts: &Facts, service: &str, port: u16, gateways: &[Ipv4Addr], steps: &mut Steps) {
+fn policy_of_wake(facts: &ExplanationFacts, service: &str, port: u16, gateways: &[Ipv4Addr], steps: &mut Steps) {
     let is_denied =
         |gateway: &Ipv4Addr| matches!(decide_for_gateway(*gateway, service, port, facts.view), Wake::Denied { .. });
     if gateways.iter().take(MAX_GATEWAYS).any(is_denied) {

@@ -2,7 +2,6 @@
 
 use std::{collections::BTreeSet, net::Ipv4Addr};
 
-use minipod_apiserver_ingress::note::{Note, Stage};
 use minipod_proto::Kind;
 use minipod_routing::{
     conditions::ValueMatch,
@@ -11,8 +10,11 @@ use minipod_routing::{
     table::{Range, Site},
 };
 
-use super::facts::{Facts, Steps, Verdict, listed};
-use crate::gateway::ingress::IngressSummary;
+use super::{
+    IngressSummary,
+    facts::{ExplanationFacts, Steps, Verdict, listed},
+};
+use crate::note::{Note, Stage};
 
 /// Maximum number of Ingresses that an explanation names because they want a host in vain.
 const MAX_CLAIMS: usize = 5;
@@ -121,7 +123,7 @@ pub(super) fn check(site: &Site, route: &Route, notes: &[&Note], steps: &mut Ste
 }
 
 /// Names the routes of shared Gateways that want a host in vain.
-pub(super) fn refused_routes(facts: &Facts, host: &str, steps: &mut Steps) {
+pub(super) fn refused_routes(facts: &ExplanationFacts, host: &str, steps: &mut Steps) {
     let refusals = facts.table.notes.iter().filter_map(|(key, notes)| {
         let note = notes.iter().find(|note| note.host.as_deref() == Some(host))?;
         Some((Source::parse(key).filter(|_| (facts.may_read)(Kind::Custom, key))?, note))
@@ -189,7 +191,7 @@ pub(super) fn list_paths(site: &Site, sources: &[&str], steps: &mut Steps) {
 }
 
 /// Why the table has nothing of an Ingress.
-pub(super) fn unknown_ingress(facts: &Facts, ingress: &IngressSummary) -> String {
+pub(super) fn unknown_ingress(facts: &ExplanationFacts, ingress: &IngressSummary) -> String {
     let too_new = || format!("the API server has not read Ingress {} yet. Ask again in a moment", ingress.key);
     ingress.class_problem(facts.view).unwrap_or_else(too_new)
 }
@@ -197,7 +199,7 @@ pub(super) fn unknown_ingress(facts: &Facts, ingress: &IngressSummary) -> String
 /// Adds the reasons why Ingresses that name a host have no route there. `served` has the Ingresses with such routes.
 /// Returns whether it has found a reason.
 pub(super) fn unserved_claims(
-    facts: &Facts,
+    facts: &ExplanationFacts,
     host: &str,
     served: &BTreeSet<&str>,
     verdict: Verdict,

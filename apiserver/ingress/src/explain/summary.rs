@@ -4,18 +4,21 @@ use std::collections::BTreeSet;
 
 use minipod_api_types::{ClusterView, Ingress, IngressClass, SharedObject};
 use minipod_routing::CLASS;
-use minipod_routing::class::Classes;
+
+use crate::ingress::classes_in;
 
 /// The class and the hosts of an Ingress.
-pub(super) struct IngressSummary {
+pub struct IngressSummary {
     /// `NAMESPACE/NAME`.
     pub key: String,
     class: Option<String>,
     /// The empty host stands for rules without a host, and for a default backend without rules.
-    pub hosts: BTreeSet<String>,
+    pub(super) hosts: BTreeSet<String>,
 }
 
 impl IngressSummary {
+    /// Reads an Ingress.
+    #[must_use]
     pub fn read(object: &SharedObject) -> IngressSummary {
         let spec = object.content::<Ingress>().map(|ingress| &ingress.spec);
         let rules = spec.into_iter().flat_map(|spec| &spec.rules);
@@ -29,11 +32,7 @@ impl IngressSummary {
 
     /// Why the Ingress is not one for the gateway.
     pub fn class_problem(&self, view: &dyn ClusterView) -> Option<String> {
-        let mut classes = Classes::default();
-        for class in view.list_typed::<IngressClass>("") {
-            classes.add(class.name(), &class.meta().annotations, &class.spec.controller);
-        }
-        if classes.serves(self.class.as_deref()) {
+        if classes_in(view).serves(self.class.as_deref()) {
             return None;
         }
         let problem = match &self.class {

@@ -3,7 +3,6 @@
 use std::{collections::BTreeMap, net::Ipv4Addr};
 
 use minipod_api_types::SharedObject;
-use minipod_apiserver_ingress::note::{Note, Stage};
 use minipod_decisions::exposure;
 use minipod_proto::{
     Kind, Resource, features,
@@ -11,24 +10,30 @@ use minipod_proto::{
 };
 use minipod_routing::HTTP_PORT;
 
-use super::facts::{Facts, Steps, Verdict, listed};
+use super::facts::{ExplanationFacts, Steps, Verdict, listed};
+use crate::note::{Note, Stage};
 
 /// Maximum number of different problems of nodes that a step lists.
 const MAX_PROBLEMS: usize = 5;
 
 /// Adds both steps. Returns the addresses from which the running gateways call pods.
-pub(super) fn check(facts: &Facts, ports: &[u16], notes: &[&Note], steps: &mut Steps) -> Vec<Ipv4Addr> {
+pub(super) fn check(facts: &ExplanationFacts, ports: &[u16], notes: &[&Note], steps: &mut Steps) -> Vec<Ipv4Addr> {
     if facts.table.rows.is_empty() {
         steps.warning("address", "no node runs a gateway, because the cluster has no route");
         return Vec::new();
     }
     let chosen = chosen(facts);
     let mut running = Vec::new();
+    let mut troubled: BTreeMap<&str, Vec<&str>> = BTreeMap::new();
     let mut problems: BTreeMap<&str, Vec<&str>> = BTreeMap::new();
     for node in chosen.iter().filter_map(|node| node.as_node()) {
         match gateway_of(node) {
-            Ok(_) => {
+            Ok(gateway) => {
                 running.push(format!("{} ({})", node.name(), node.address("InternalIP").unwrap_or("no address")));
+                // The step `listener` has the problem of a gateway that lacks a port.
+                if !gateway.problem.is_empty() && ports.iter().all(|port| gateway.ports.contains(&(*port).into())) {
+                    troubled.entry(&gateway.problem).or_default().push(node.name());
+                }
             }
             Err(problem) => problems.entry(problem).or_default().push(node.name()),
         }
@@ -45,6 +50,9 @@ pub(super) fn check(facts: &Facts, ports: &[u16], notes: &[&Note], steps: &mut S
     for (problem, nodes) in problems.into_iter().take(MAX_PROBLEMS) {
         steps.warning("address", format!("no gateway on {}: {problem}", listed(nodes)));
     }
+    for (problem, nodes) in troubled.into_iter().take(MAX_PROBLEMS) {
+        steps.warning("address", format!("the gateway on {} has a problem: {problem}", listed(nodes)));
+    }
     if !running.is_empty() {
         check_moving_address(facts, &chosen, steps);
         for port in ports {
@@ -56,9 +64,10 @@ pub(super) fn check(facts: &Facts, ports: &[u16], notes: &[&Note], steps: &mut S
 }
 
 /// Adds a step if the gateway has an address that moves between the nodes.
-fn check_moving_address(facts: &Facts, nodes: &[SharedObject], steps: &mut Steps) {
-    let Some(address) = exposure::pool(facts.view).gateway.map(|it| it.to_string()) else { return };
-    let holds_it = |node: &&Node| node.status().moving_addresses.as_ref().is_some_and(|it| it.held.contains(&address));
+fn check_moving_address(facts: &ExplanationFacts, nodes: &[SharedObject], steps: &mut Steps) {
+    let Some(address) = exposure::pool(facts.view).gateway.map(|address| address.to_string()) else { return };
+    let holds_it =
+        |node: &&Node| node.status().moving_addresses.as_ref().is_some_and(|moving| moving.held.contains(&address));
     let ready = nodes.iter().filter_map(|node| node.as_node()).filter(|node| node.is_ready());
     match ready.filter(holds_it).map(|node| node.name()).collect::<Vec<_>>()[..] {
         [] => steps.wrong("address", format!("no node holds the gateway's address {address}: minictl address list")),
@@ -68,7 +77,7 @@ fn check_moving_address(facts: &Facts, nodes: &[SharedObject], steps: &mut Steps
 }
 
 /// Adds the step `listener` for one port.
-pub(super) fn check_port(facts: &Facts, port: u16, notes: &[&Note], steps: &mut Steps) {
+pub(super) fn check_port(facts: &ExplanationFacts, port: u16, notes: &[&Note], steps: &mut Steps) {
     let is_given = if port == HTTP_PORT { facts.table.has_http } else { facts.table.has_https };
     if !is_given {
         steps.wrong("listener", format!("the gateways do not listen at port {port}, because an older Service has it"));
@@ -97,12 +106,12 @@ pub(super) fn check_port(facts: &Facts, port: u16, notes: &[&Note], steps: &mut 
 }
 
 /// The addresses from which the running gateways call pods.
-pub(super) fn callers(facts: &Facts) -> Vec<Ipv4Addr> {
+pub(super) fn callers(facts: &ExplanationFacts) -> Vec<Ipv4Addr> {
     chosen(facts).iter().filter_map(|node| gateway_of(node.as_node()?).ok()?.address.parse().ok()).collect()
 }
 
 /// The nodes that should run a gateway.
-fn chosen(facts: &Facts) -> Vec<SharedObject> {
+fn chosen(facts: &ExplanationFacts) -> Vec<SharedObject> {
     let mut nodes = facts.view.list(Kind::Node, "");
     nodes.retain(|node| facts.table.is_for(&node.meta().name));
     nodes
@@ -116,7 +125,9 @@ fn gateway_of(node: &Node) -> Result<&NodeGateway, &str> {
     match node.status().gateway.as_deref() {
         Some(gateway) if !gateway.address.is_empty() => Ok(gateway),
         Some(gateway) if !gateway.problem.is_empty() => Err(&gateway.problem),
-        _ if node.status().declared_features.iter().any(|it| it == features::GATEWAY) => Err("it has not started yet"),
+        _ if node.status().declared_features.iter().any(|feature| feature == features::GATEWAY) => {
+            Err("it has not started yet")
+        }
         _ => Err("the agent is too old. Upgrade it"),
     }
 }
