@@ -137,7 +137,7 @@ impl Refusal {
 }
 
 /// A Service with its EndpointSlices.
-pub struct Source<'a> {
+pub struct ServiceEndpoints<'a> {
     /// `None` if the Service does not exist.
     pub service: Option<&'a BackendService>,
     /// Its slices.
@@ -149,7 +149,7 @@ pub struct Source<'a> {
 /// Finds the holder of an address. It also gets the name of the pod, if the endpoint states one.
 pub type FindHolder<'a> = &'a mut dyn FnMut(Ipv4Addr, Option<&str>) -> Holder;
 
-impl Source<'_> {
+impl ServiceEndpoints<'_> {
     /// The row of a backend, and the note for the Ingresses that use it. The row has the ready endpoints. Without any,
     /// it has those that are terminating and still serve, unless requests can wait for a new pod.
     pub fn resolve(&self, backend: &BackendRef, holder: FindHolder<'_>) -> (Backend, Option<Note>) {

@@ -7,7 +7,7 @@
 //!   backend would shut out all other teams.
 //! - An administrator's record is above these rules.
 
-use std::collections::{BTreeMap, HashMap, HashSet};
+use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 
 use jiff::Timestamp;
 use minipod_clock::Timers;
@@ -29,7 +29,7 @@ const RECORD_BYTES: usize = 27 + 8;
 
 /// The records, by host.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct Records(BTreeMap<String, Record>);
+pub struct HostRecords(BTreeMap<String, Record>);
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 struct Record {
@@ -89,17 +89,17 @@ fn host_of(key: &str) -> String {
     }
 }
 
-impl Records {
+impl HostRecords {
     /// Reads the ConfigMap's data.
     #[must_use]
-    pub fn read(data: &BTreeMap<String, String>) -> Records {
+    pub fn read<'a>(data: impl IntoIterator<Item = (&'a String, &'a String)>) -> HostRecords {
         let record = |(key, value): (&String, &String)| {
             let host = host_of(key);
             let unreadable = || Record { namespace: String::new(), tenure: Tenure::Unreadable(value.clone()) };
             let record = Record::read(value).filter(|_| text::is_host(&host)).unwrap_or_else(unreadable);
             (host, record)
         };
-        Records(data.iter().map(record).collect())
+        HostRecords(data.into_iter().map(record).collect())
     }
 
     /// The ConfigMap's data.
@@ -143,7 +143,7 @@ impl Records {
 }
 
 /// Why a namespace does not get a host.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Refusal {
     Taken,
     UnderWildcard,
@@ -154,7 +154,7 @@ pub(crate) enum Refusal {
 
 impl Refusal {
     /// The reason and the message of the note. The message does not name the other namespace.
-    pub(crate) fn explain(self, namespace: &str, host: &str) -> (&'static str, String) {
+    fn explain(self, namespace: &str, host: &str) -> (&'static str, String) {
         let (reason, cause) = match self {
             Refusal::Taken => ("HostTaken", "another namespace has the record"),
             Refusal::UnderWildcard => ("HostTaken", "another namespace has the wildcard above it"),
@@ -173,29 +173,30 @@ impl Refusal {
 }
 
 /// The records that the Ingresses need.
-#[derive(Debug)]
-pub struct Plan<'a> {
+#[derive(Debug, Default)]
+pub struct HostPlan {
     /// The records to store.
-    pub records: Records,
+    pub records: HostRecords,
     /// The namespaces that have a host which they use.
-    with_routes: HashSet<&'a str>,
+    with_routes: HashSet<String>,
     /// By namespace and host.
-    pub(crate) refusals: HashMap<(&'a str, &'a str), Refusal>,
+    refusals: HashMap<(String, String), Refusal>,
 }
 
-impl<'a> Plan<'a> {
+impl HostPlan {
     /// Makes the plan. `ingresses` has the [oldest first](Ingress::sort).
     #[must_use]
-    pub fn new(stored: &Records, ingresses: &[&'a Ingress], shared: &'a [SharedHost], timers: Timers) -> Plan<'a> {
-        let claims = ingresses.iter().flat_map(|&it| it.claims().map(move |host| (it.namespace.as_str(), host)));
-        let claims = claims.chain(shared.iter().map(|it| (it.gateway.namespace.as_str(), it.host.as_str())));
-        let mut plan = Plan { records: stored.clone(), with_routes: HashSet::new(), refusals: HashMap::new() };
+    pub fn new(stored: &HostRecords, ingresses: &[&Ingress], shared: &[SharedHost], timers: Timers) -> HostPlan {
+        let claims =
+            ingresses.iter().flat_map(|&ingress| ingress.claims().map(move |host| (&*ingress.namespace, host)));
+        let claims = claims.chain(shared.iter().map(|wish| (&*wish.gateway.namespace, &*wish.host)));
+        let mut plan = HostPlan { records: stored.clone(), ..HostPlan::default() };
         let mut used = HashSet::new();
         let mut wishes = Vec::new();
         for (namespace, host) in claims {
             if stored.owner(host) == Some(namespace) {
                 used.insert(host);
-                plan.with_routes.insert(namespace);
+                plan.with_routes.insert(namespace.to_owned());
             } else {
                 wishes.push((namespace, host));
             }
@@ -217,7 +218,7 @@ impl<'a> Plan<'a> {
         let mut room = None;
         for (namespace, host) in wishes {
             if let Err(refusal) = plan.take(namespace, host, &mut room) {
-                plan.refusals.insert((namespace, host), refusal);
+                plan.refusals.insert((namespace.to_owned(), host.to_owned()), refusal);
             }
         }
         plan
@@ -229,11 +230,23 @@ impl<'a> Plan<'a> {
         !self.with_routes.is_empty()
     }
 
-    fn take(&mut self, namespace: &'a str, host: &str, room: &mut Option<Room>) -> Result<(), Refusal> {
+    /// The reason and the message of the note for a host that a namespace does not get.
+    pub(crate) fn refusal(&self, namespace: &str, host: &str) -> Option<(&'static str, String)> {
+        Some(self.refusals.get(&(namespace.to_owned(), host.to_owned()))?.explain(namespace, host))
+    }
+
+    /// All that a decision about sites reads of the records and of this plan: each host with its owner, and with each
+    /// refused namespace.
+    pub(crate) fn verdicts<'a>(&'a self, stored: &'a HostRecords) -> BTreeSet<(&'a str, &'a str, Option<Refusal>)> {
+        let refused = self.refusals.iter().map(|((namespace, host), refusal)| (&**host, &**namespace, Some(*refusal)));
+        stored.owners().map(|(host, namespace)| (host, namespace, None)).chain(refused).collect()
+    }
+
+    fn take(&mut self, namespace: &str, host: &str, room: &mut Option<Room>) -> Result<(), Refusal> {
         if let Some(owner) = self.records.owner(host) {
             return if owner == namespace { Ok(()) } else { Err(Refusal::Taken) };
         }
-        if text::is_broad(host) && self.with_routes.iter().any(|other| *other != namespace) {
+        if text::is_broad(host) && self.with_routes.iter().any(|other| other != namespace) {
             return Err(Refusal::NotAlone);
         }
         if text::wildcard_of(host).and_then(|it| self.records.owner(&it)).is_some_and(|owner| owner != namespace) {
@@ -241,7 +254,7 @@ impl<'a> Plan<'a> {
         }
         room.get_or_insert_with(|| Room::of(&self.records)).reserve(namespace, host, &mut self.records)?;
         self.records.0.insert(host.to_owned(), Record { namespace: namespace.to_owned(), tenure: Tenure::Used });
-        self.with_routes.insert(namespace);
+        self.with_routes.insert(namespace.to_owned());
         Ok(())
     }
 }
@@ -266,7 +279,7 @@ fn bytes_of(namespace: &str, host: &str) -> usize {
 }
 
 impl Room {
-    fn of(records: &Records) -> Room {
+    fn of(records: &HostRecords) -> Room {
         let mut room = Room::default();
         for (host, Record { namespace, tenure }) in &records.0 {
             room.bytes += bytes_of(namespace, host);
@@ -283,7 +296,7 @@ impl Room {
     }
 
     /// A namespace at its limit gives up its own unused records, so that short-lived hosts do not block it for a day.
-    fn reserve(&mut self, namespace: &str, host: &str, records: &mut Records) -> Result<(), Refusal> {
+    fn reserve(&mut self, namespace: &str, host: &str, records: &mut HostRecords) -> Result<(), Refusal> {
         let share = self.namespaces.entry(namespace.to_owned()).or_default();
         let needed = bytes_of(namespace, host);
         while share.bytes + needed > NAMESPACE_BYTES {

@@ -7,16 +7,17 @@ use std::{
 };
 
 use minipod_api_types::{
-    self as api, HTTPIngressPath, IngressBackend, IngressClass, IngressSpec, IngressTLS, ParsedContent, PathType,
+    self as api, ClusterView, HTTPIngressPath, IngressBackend, IngressClass, IngressSpec, IngressTLS, ParsedContent,
+    PathType, dormant,
 };
-use minipod_proto::v1::Object;
+use minipod_proto::v1::{Object, ObjectMeta};
 use minipod_routing::class::Classes;
 
 use crate::{
-    annotations::{Options, Reply, WRITTEN, is_for_routes},
+    annotations::{AuthServer, Options, Reply, is_for_routes},
     endpoints::BackendRef,
     note::{AWAITS_WRITE, Note, Stage},
-    objects::{BackendPort, Metadata},
+    objects::BackendPort,
     paths::{PATTERN_SIGNS, Path},
     text::{self, quoted},
 };
@@ -32,7 +33,9 @@ pub struct Ingress {
     /// Its class, if that has addresses of its own.
     pub(crate) internal_class: Option<String>,
     pub(crate) namespace: String,
-    created_ms: i64,
+    pub(crate) created_ms: i64,
+    /// See [`Ingress::into_orphan`].
+    pub(crate) is_orphan: bool,
     pub(crate) options: Options,
     /// About the bytes of one route, without its path, its backend and the users' passwords.
     pub(crate) route_bytes: usize,
@@ -147,6 +150,16 @@ pub fn classes<'a>(objects: impl IntoIterator<Item = &'a Object>) -> Classes {
     classes
 }
 
+/// The IngressClasses of a cluster.
+#[must_use]
+pub fn classes_in(view: &dyn ClusterView) -> Classes {
+    let mut classes = Classes::default();
+    for class in view.list_typed::<IngressClass>("") {
+        classes.add(class.name(), &class.meta().annotations, &class.spec.controller);
+    }
+    classes
+}
+
 /// The class that an Ingress names.
 #[must_use]
 pub fn class(ingress: &Object) -> Option<String> {
@@ -159,27 +172,33 @@ fn needs_mark(annotations: &BTreeMap<String, String>, spec: &IngressSpec) -> boo
 }
 
 /// Gives an Ingress that a client writes its whole meaning.
-pub fn mark_as_written(ingress: &mut Object) {
-    let spec = api::Ingress::of(ingress).spec;
+pub fn enforce(meta: &mut ObjectMeta, spec: &IngressSpec) {
     // Such a path closes while its class is missing.
     let has_inner_path = spec.paths().any(|rule| rule.path.len() > 1);
-    let may_lose_class =
-        has_inner_path && spec.class(ingress.meta()).is_some_and(|class| class != minipod_routing::CLASS);
-    if let Some(meta) = ingress.meta_mut().filter(|meta| may_lose_class || needs_mark(&meta.annotations, &spec)) {
-        meta.annotations.insert(WRITTEN.to_owned(), "true".to_owned());
+    let may_lose_class = has_inner_path && spec.class(meta).is_some_and(|class| class != minipod_routing::CLASS);
+    if may_lose_class || needs_mark(&meta.annotations, spec) {
+        dormant::enforce(meta);
     }
 }
 
+/// As [`enforce`], for a whole object.
+pub fn mark_as_written(ingress: &mut Object) {
+    let spec = api::Ingress::of(ingress).spec;
+    ingress.meta_mut().into_iter().for_each(|meta| enforce(meta, &spec));
+}
+
 impl Ingress {
-    /// Reads an object. One without a time of creation is the youngest.
+    /// As [`Ingress::new`], for a whole object.
     #[must_use]
     pub fn of(object: &Object, classes: &Classes) -> Ingress {
-        let meta = object.meta();
-        let created_ms = meta.creation_timestamp.map_or(i64::MAX, |time| time.unix_ms());
-        let metadata =
-            Metadata { namespace: &meta.namespace, name: &meta.name, created_ms, annotations: &meta.annotations };
-        let content = ParsedContent::<api::Ingress>::of(object);
-        let mut ingress = Ingress::read(metadata, &content);
+        Ingress::new(object.meta(), &ParsedContent::of(object), classes)
+    }
+
+    /// Reads an Ingress. One with a wrong value in its spec has no rules, and one without a time of creation is the
+    /// youngest.
+    #[must_use]
+    pub fn new(meta: &ObjectMeta, content: &ParsedContent<api::Ingress>, classes: &Classes) -> Ingress {
+        let mut ingress = Ingress::read(meta, content);
         if let Some(class) = classes.internal(content.value.spec.class(meta)) {
             ingress.make_internal(class, classes.addresses().get(class).cloned().unwrap_or_default());
         }
@@ -190,7 +209,7 @@ impl Ingress {
     #[must_use]
     pub fn into_orphan(mut self, class: &str) -> Ingress {
         self.make_internal(class, Vec::new());
-        self.options.is_refused = true;
+        (self.is_orphan, self.options.is_refused) = (true, true);
         self
     }
 
@@ -205,9 +224,9 @@ impl Ingress {
         self.options.guards.plain.addresses = Some(addresses);
     }
 
-    /// Reads an Ingress. One with a wrong value in its spec has no rules.
+    /// As [`Ingress::new`], for a public class.
     #[must_use]
-    pub fn read(metadata: Metadata<'_>, content: &ParsedContent<api::Ingress>) -> Ingress {
+    pub fn read(meta: &ObjectMeta, content: &ParsedContent<api::Ingress>) -> Ingress {
         let mut notes = Vec::new();
         let mut spec = &content.value.spec;
         let no_rules = IngressSpec::default();
@@ -216,15 +235,16 @@ impl Ingress {
             notes.push(Note::fatal(Stage::Route, "InvalidRule", message));
             spec = &no_rules;
         }
-        let is_stored = !metadata.annotations.contains_key(WRITTEN) && needs_mark(metadata.annotations, spec);
-        let (options, of_options) = Options::read(metadata.namespace, metadata.annotations, is_stored);
+        let is_stored = !dormant::is_enforced(meta) && needs_mark(&meta.annotations, spec);
+        let (options, of_options) = Options::read(&meta.namespace, &meta.annotations, is_stored);
         notes.extend(of_options);
-        let key = format!("{}/{}", metadata.namespace, metadata.name);
+        let key = format!("{}/{}", meta.namespace, meta.name);
         let mut ingress = Ingress {
             route_bytes: options.route_bytes() + key.len(),
             key,
-            namespace: metadata.namespace.to_owned(),
-            created_ms: metadata.created_ms,
+            namespace: meta.namespace.clone(),
+            created_ms: meta.creation_timestamp.map_or(i64::MAX, |time| time.unix_ms()),
+            is_orphan: false,
             options,
             internal_class: None,
             hosts: BTreeMap::new(),
@@ -250,7 +270,17 @@ impl Ingress {
 
     /// The hosts that the Ingress asks for. A canary only joins the routes of another Ingress.
     pub(crate) fn claims(&self) -> impl Iterator<Item = &str> + Clone {
-        self.hosts.keys().chain(self.aliases.keys()).map(String::as_str).filter(|_| self.options.canary.is_none())
+        let hosts = self.hosts.keys().chain(self.aliases.keys()).map(String::as_str);
+        hosts.filter(|_| self.options.canary.is_none() && !self.is_orphan)
+    }
+
+    /// The hosts whose other Ingresses can change the routes and the notes of this one.
+    pub fn named_hosts(&self) -> impl Iterator<Item = &str> {
+        let login = self.options.guards.external.iter().filter_map(|external| match &external.server {
+            AuthServer::Host(host) => Some(host),
+            AuthServer::Service(_) | AuthServer::SameHost => None,
+        });
+        login.chain(self.hosts.keys()).chain(self.aliases.keys()).map(String::as_str)
     }
 
     /// The new path for the requests of a rule.

@@ -31,17 +31,47 @@ pub fn encode(row: &Row) -> EncodedRow {
     (row.key().into(), row.to_json().into_boxed_slice().into())
 }
 
+/// The fields of the first certificate of a chain.
+pub(crate) struct LeafCertificate {
+    /// The DNS names, in lower case.
+    pub hosts: Vec<String>,
+    pub issuer: String,
+    pub is_self_signed: bool,
+    /// The start and the end of the validity, in seconds since 1970.
+    pub not_before_s: i64,
+    pub not_after_s: i64,
+}
+
+impl LeafCertificate {
+    pub fn read(der: &[u8]) -> Option<LeafCertificate> {
+        let (_, parsed) = x509_parser::parse_x509_certificate(der).ok()?;
+        let names = parsed.subject_alternative_name().ok().flatten();
+        let hosts = names.iter().flat_map(|names| &names.value.general_names).filter_map(|name| match name {
+            GeneralName::DNSName(host) => Some(host.to_ascii_lowercase()),
+            _ => None,
+        });
+        Some(LeafCertificate {
+            hosts: hosts.collect(),
+            issuer: parsed.issuer().to_string(),
+            is_self_signed: parsed.issuer().as_raw() == parsed.subject().as_raw(),
+            not_before_s: parsed.validity().not_before.timestamp(),
+            not_after_s: parsed.validity().not_after.timestamp(),
+        })
+    }
+
+    /// Whether a browser accepts the certificate for this host.
+    pub fn covers(&self, host: &str) -> bool {
+        let wildcard = text::wildcard_of(host);
+        self.hosts.iter().any(|name| name == host || Some(name) == wildcard.as_ref())
+    }
+}
+
 /// A certificate with the key that belongs to it.
 pub struct KeyPair {
     /// `NAMESPACE/NAME` of the Secret.
     pub(crate) name: String,
     pub(crate) row: EncodedRow,
-    /// The DNS names, in lower case.
-    hosts: Vec<String>,
-    /// The start and the end of the validity, in seconds since 1970.
-    not_before_s: i64,
-    not_after_s: i64,
-    pub(crate) is_self_signed: bool,
+    pub(crate) leaf: LeafCertificate,
     /// The result of [`KeyPair::judged_by`].
     pub(crate) has_known_authority: bool,
     /// Empty after [`KeyPair::judged_by`].
@@ -61,8 +91,8 @@ impl KeyPair {
         let (chain, key) = (as_text(chain), as_text(key));
         let certificates = CertificateDer::pem_slice_iter(chain.as_bytes()).collect::<Result<Vec<_>, _>>();
         let certificates = certificates.unwrap_or_default();
-        let first = certificates.first().and_then(|first| x509_parser::parse_x509_certificate(first).ok());
-        let (_, first) = first.ok_or("tls.crt must have certificates in the format PEM")?;
+        let leaf = certificates.first().and_then(|first| LeafCertificate::read(first));
+        let leaf = leaf.ok_or("tls.crt must have certificates in the format PEM")?;
         let private_key = PrivateKeyDer::from_pem_slice(key.as_bytes())
             .map_err(|_| "tls.key must have a private key in the format PEM, without a password")?;
         let provider = rustls::crypto::ring::default_provider();
@@ -71,29 +101,16 @@ impl KeyPair {
             rustls::Error::InvalidCertificate(_) => "the first certificate in tls.crt must be valid X.509 of version 3",
             _ => "tls.key must be a key of RSA with 2048 to 4096 bits, of P-256, of P-384 or of Ed25519",
         })?;
-        let names = first.subject_alternative_name().ok().flatten();
-        let hosts = names.iter().flat_map(|names| &names.value.general_names).filter_map(|name| match name {
-            GeneralName::DNSName(host) => Some(host.to_ascii_lowercase()),
-            _ => None,
-        });
         let certificate = Certificate { name: name.to_owned(), chain: chain.to_owned(), key: key.to_owned() };
-        Ok(KeyPair {
-            name: name.to_owned(),
-            row: encode(&Row::Certificate(certificate)),
-            hosts: hosts.collect(),
-            not_before_s: first.validity().not_before.timestamp(),
-            not_after_s: first.validity().not_after.timestamp(),
-            is_self_signed: first.issuer().as_raw() == first.subject().as_raw(),
-            has_known_authority: false,
-            unjudged_chain: certificates.clone(),
-        })
+        let row = encode(&Row::Certificate(certificate));
+        Ok(KeyPair { name: name.to_owned(), row, leaf, has_known_authority: false, unjudged_chain: certificates })
     }
 
     /// Notes whether the chain leads to one of these authorities. The result is kept as long as the Secret, so it is
     /// that for the middle of the certificate's life, and not for the clock's time.
     #[must_use]
     pub fn judged_by(mut self, authorities: &RootCertStore) -> KeyPair {
-        let middle = Duration::from_secs(self.not_before_s.midpoint(self.not_after_s).unsigned_abs());
+        let middle = Duration::from_secs(self.leaf.not_before_s.midpoint(self.leaf.not_after_s).unsigned_abs());
         let time = UnixTime::since_unix_epoch(middle);
         let algorithms = rustls::crypto::ring::default_provider().signature_verification_algorithms.all;
         let chain = std::mem::take(&mut self.unjudged_chain);
@@ -109,14 +126,15 @@ impl KeyPair {
     /// If its validity begins or ends before `changes_at_s`, sets `changes_at_s` to that time. An invalid certificate
     /// is due again in a minute, because the clock may be wrong.
     pub(crate) fn check_validity(&self, now_s: i64, changes_at_s: &mut Option<i64>) -> Option<Note> {
-        let next = [self.not_before_s, self.not_after_s.saturating_add(1)].into_iter().find(|time| *time > now_s);
-        let again = (!(self.not_before_s..=self.not_after_s).contains(&now_s)).then_some(now_s + 60);
+        let LeafCertificate { not_before_s, not_after_s, .. } = self.leaf;
+        let next = [not_before_s, not_after_s.saturating_add(1)].into_iter().find(|time| *time > now_s);
+        let again = (!(not_before_s..=not_after_s).contains(&now_s)).then_some(now_s + 60);
         *changes_at_s = changes_at_s.take().into_iter().chain(next).chain(again).min();
         let time = |seconds| Timestamp::from_second(seconds).unwrap_or(Timestamp::MAX);
-        if now_s > self.not_after_s {
-            Some(self.refused("CertificateExpired", &format!("has expired at {}: renew it", time(self.not_after_s))))
-        } else if now_s < self.not_before_s {
-            Some(self.refused("CertificateNotYetValid", &format!("is not valid before {}", time(self.not_before_s))))
+        if now_s > not_after_s {
+            Some(self.refused("CertificateExpired", &format!("has expired at {}: renew it", time(not_after_s))))
+        } else if now_s < not_before_s {
+            Some(self.refused("CertificateNotYetValid", &format!("is not valid before {}", time(not_before_s))))
         } else {
             None
         }
@@ -126,12 +144,6 @@ impl KeyPair {
     pub(crate) fn refused(&self, reason: &'static str, cause: &str) -> Note {
         let message = format!("browsers refuse the certificate in the Secret {}, because it {cause}", self.name);
         Note::warning(Stage::Certificate, reason, message)
-    }
-
-    /// Whether a browser accepts the certificate for this host.
-    pub(crate) fn covers(&self, host: &str) -> bool {
-        let wildcard = text::wildcard_of(host);
-        self.hosts.iter().any(|name| name == host || Some(name) == wildcard.as_ref())
     }
 }
 

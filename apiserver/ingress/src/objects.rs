@@ -1,63 +1,92 @@
 //! Reads the objects that the gateway decides by.
 
-use std::collections::BTreeMap;
+use std::{collections::BTreeMap, sync::Arc};
 
 use minipod_api_types::{
     EndpointSlice, ParsedContent, Protocol, Service, ServiceBackendPort, ServicePort, ServiceSpec, ServiceType,
+    SharedObject, service_traffic,
 };
-use minipod_proto::{sleep, sleep_ignore::ServiceSleep, v1::Object};
-use serde::{Deserialize, de::DeserializeOwned};
-use serde_json::Value as Json;
+use minipod_proto::{
+    Kind, sleep,
+    sleep_ignore::ServiceSleep,
+    v1::{Object, Secret, object},
+};
+use minipod_routing::{
+    NAMESPACE,
+    certificate_names::{CHAIN_KEY, CHALLENGE_KEY, PRIVATE_KEY, secret_name},
+};
+use rustls::RootCertStore;
+
+use crate::{
+    key_pair::{ClusterCertificate, KeyPair, challenge_row},
+    passwords::{Passwords, SecretType},
+    sites::ReferencedObjects,
+};
 
 /// The annotation of a Service with the namespaces that may use it as their login server, or `*`.
 pub const LOGIN_SERVER_FOR: &str = "minipod.dev/login-server-for";
 
-/// The JSON of a document without its metadata.
+/// The data of a ConfigMap.
 #[must_use]
-pub fn content(object: &Object) -> &str {
-    object.as_document().map_or("", |document| &document.content)
+pub fn data_of(object: &Object) -> &BTreeMap<String, String> {
+    static EMPTY: BTreeMap<String, String> = BTreeMap::new();
+    if let Some(object::Kind::ConfigMap(map)) = &object.kind { &map.data } else { &EMPTY }
 }
 
-/// Reads the JSON of an object of the Gateway API. As in Kubernetes, null stands for an absent field.
-///
-/// # Errors
-/// When a field has a wrong type. An early release may have stored such an object.
-pub(crate) fn read<T: DeserializeOwned>(content: &str) -> Result<T, serde_json::Error> {
-    let content = if content.is_empty() { "{}" } else { content };
-    serde_json::from_str(content).or_else(|_| {
-        let mut json = serde_json::from_str(content)?;
-        remove_nulls(&mut json);
-        serde_json::from_value(json)
-    })
+/// The key of the Secret with the cluster's certificate for a host.
+pub(crate) fn cluster_secret(host: &str) -> String {
+    format!("{NAMESPACE}/{}", secret_name(host))
 }
 
-fn remove_nulls(json: &mut Json) {
-    match json {
-        Json::Object(fields) => {
-            fields.retain(|_, value| !value.is_null());
-            fields.values_mut().for_each(remove_nulls);
-        }
-        Json::Array(items) => items.iter_mut().for_each(remove_nulls),
-        _ => {}
+/// Reads the objects that routes refer to, at each call.
+pub struct ObjectReader<F> {
+    /// Finds a Service, a Secret or a ConfigMap by its `NAMESPACE/NAME`.
+    pub find: F,
+    /// Loads the authorities that browsers trust. Without this function, all certificates count as missing.
+    pub authorities: Option<fn() -> &'static RootCertStore>,
+}
+
+impl<F: FnMut(Kind, &str) -> Option<SharedObject>> ObjectReader<F> {
+    fn secret<T>(&mut self, key: &str, read: impl FnOnce(&Secret) -> T) -> Option<Arc<T>> {
+        let found = (self.find)(Kind::Secret, key)?;
+        if let Some(object::Kind::Secret(secret)) = &found.kind { Some(Arc::new(read(secret))) } else { None }
     }
 }
 
-/// The metadata of an Ingress.
-#[derive(Debug, Clone, Copy)]
-#[expect(missing_docs, reason = "the names are those of Kubernetes")]
-pub struct Metadata<'a> {
-    pub namespace: &'a str,
-    pub name: &'a str,
-    /// The creation, in milliseconds since 1970.
-    pub created_ms: i64,
-    pub annotations: &'a BTreeMap<String, String>,
+fn read_pair(key: &str, secret: &Secret, authorities: &RootCertStore) -> Result<KeyPair, String> {
+    let data = |name| secret.data.get(name).map_or(&[][..], |data| &data[..]);
+    KeyPair::read(key, data(CHAIN_KEY), data(PRIVATE_KEY)).map(|pair| pair.judged_by(authorities))
 }
 
-/// An object of which only the spec matters.
-#[derive(Debug, Default, Deserialize)]
-#[serde(default)]
-pub(crate) struct WithSpec<T> {
-    pub spec: T,
+impl<F: FnMut(Kind, &str) -> Option<SharedObject>> ReferencedObjects for ObjectReader<F> {
+    fn service(&mut self, key: &str) -> Option<Arc<BackendService>> {
+        (self.find)(Kind::Service, key).map(|service| BackendService::of(&service).into())
+    }
+
+    fn config_map(&mut self, key: &str) -> Option<Arc<BTreeMap<String, String>>> {
+        (self.find)(Kind::ConfigMap, key).map(|map| data_of(&map).clone().into())
+    }
+
+    fn key_pair(&mut self, key: &str) -> Option<Arc<Result<KeyPair, String>>> {
+        let authorities = self.authorities?;
+        self.secret(key, |secret| read_pair(key, secret, authorities()))
+    }
+
+    fn passwords(&mut self, key: &str, secret_type: SecretType) -> Option<Arc<Passwords>> {
+        // Only a manifest has `stringData`.
+        self.secret(key, |secret| match secret.string_data.is_empty() {
+            true => Passwords::read(&secret.data, secret_type),
+            false => Passwords::read(&secret.string_data, secret_type),
+        })
+    }
+
+    fn cluster_certificate(&mut self, host: &str) -> Option<Arc<ClusterCertificate>> {
+        let (key, authorities) = (cluster_secret(host), self.authorities?);
+        self.secret(&key, |secret| ClusterCertificate {
+            pair: read_pair(&key, secret, authorities()).ok(),
+            challenge: secret.data.get(CHALLENGE_KEY).and_then(|json| challenge_row(host, json)),
+        })
+    }
 }
 
 /// A port of a Service.
@@ -83,6 +112,8 @@ pub struct BackendService {
     pub spec: ServiceSpec,
     /// From the annotation [`LOGIN_SERVER_FOR`].
     pub login_server_for: String,
+    /// Whether it has `loadBalancerSourceRanges`, as the field or as the annotation.
+    pub has_source_ranges: bool,
 }
 
 impl BackendService {
@@ -91,7 +122,9 @@ impl BackendService {
     pub fn of(object: &Object) -> BackendService {
         let login_server_for = object.meta().annotations.get(LOGIN_SERVER_FOR).cloned().unwrap_or_default();
         let service = ParsedContent::<Service>::of(object).into_checked(object.meta()).unwrap_or_default();
-        BackendService { spec: service.spec, login_server_for }
+        let has_source_ranges = !service.spec.load_balancer_source_ranges.is_empty()
+            || !service_traffic::annotated_ranges(object.meta()).is_empty();
+        BackendService { spec: service.spec, login_server_for, has_source_ranges }
     }
 
     pub(crate) fn is_external_name(&self) -> bool {

@@ -1,7 +1,7 @@
 //! The Service that leads to the Ingresses' sites from within the cluster, as a tunnel needs it.
 
 use minipod_api_types::EndpointSlice;
-use minipod_proto::v1::Document;
+use minipod_proto::{Kind, v1::Document};
 use minipod_routing::{HTTP_PORT, HTTPS_PORT, NAMESPACE, table::SERVICE_PORTS};
 use serde_json::json;
 
@@ -25,7 +25,7 @@ pub fn next_write(
     }
     if service.is_none() {
         let ports = PORTS.map(|(port, inner)| json!({"name": port_name(port), "port": port, "targetPort": inner}));
-        let mut service = new("v1", "Service", &[]);
+        let mut service = new(Kind::Service, &[]);
         service.set_content(json!({"spec": {"ports": ports}}));
         return (!gateways.is_empty()).then_some(service);
     }
@@ -33,13 +33,13 @@ pub fn next_write(
     if slice.is_some_and(|stored| is_same_slice(&EndpointSlice::of_document(stored), &wanted)) {
         return None;
     }
-    let mut slice = slice.cloned().unwrap_or_else(|| new("discovery.k8s.io/v1", "EndpointSlice", &slice_labels(NAME)));
+    let mut slice = slice.cloned().unwrap_or_else(|| new(Kind::EndpointSlice, &slice_labels(NAME)));
     slice.set_content(json!(wanted));
     Some(slice)
 }
 
-fn new(api_version: &str, kind: &str, labels: &[(&str, &str)]) -> Document {
-    let mut new = Document { api_version: api_version.to_owned(), kind: kind.to_owned(), ..Document::default() };
+fn new(kind: Kind, labels: &[(&str, &str)]) -> Document {
+    let mut new = Document::empty(kind);
     let meta = new.meta_mut();
     (meta.namespace, meta.name) = (NAMESPACE.to_owned(), NAME.to_owned());
     meta.labels.extend(labels.iter().chain([&LABEL]).map(|(key, value)| ((*key).to_owned(), (*value).to_owned())));

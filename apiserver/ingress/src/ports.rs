@@ -28,18 +28,18 @@ pub fn annotation(held: &[u16]) -> String {
 
 /// The ports that the gateway gets, and those that it does not get.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct Ports {
+pub struct GatewayPorts {
     /// The ports to record as the gateway's.
     pub held: Vec<u16>,
     /// Each port that a Service has, with the key of that Service.
     pub withheld: Vec<(u16, String)>,
 }
 
-impl Ports {
+impl GatewayPorts {
     /// The gateway keeps the `recorded` ports while it has routes. It gets another port only while no Service asks for
     /// it. `rival` returns the key of such a Service.
-    pub fn decide(recorded: &[u16], has_routes: bool, mut rival: impl FnMut(u16) -> Option<String>) -> Ports {
-        let mut ports = Ports::default();
+    pub fn decide(recorded: &[u16], has_routes: bool, mut rival: impl FnMut(u16) -> Option<String>) -> GatewayPorts {
+        let mut ports = GatewayPorts::default();
         for port in PORTS.into_iter().filter(|_| has_routes) {
             match if recorded.contains(&port) { None } else { rival(port) } {
                 Some(service) => ports.withheld.push((port, service)),

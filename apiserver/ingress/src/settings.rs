@@ -1,6 +1,9 @@
 //! Reads the administrator's settings from the ConfigMap [`minipod_routing::SETTINGS`].
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    net::IpAddr,
+};
 
 use minipod_routing::table::{LogFormat, Range};
 
@@ -61,6 +64,10 @@ pub struct Settings {
     pub shared_gateways: BTreeSet<String>,
     /// The certificates that all namespaces share: `NAMESPACE/NAME` of a Secret, or a wildcard that the cluster keeps.
     pub default_certificates: Vec<String>,
+    /// Whether the built-in IngressClass has [`HSTS_BY_DEFAULT`]. The ConfigMap does not have this setting.
+    pub has_hsts_default: bool,
+    /// The addresses of the pool at which the gateway must not answer. The ConfigMap does not have this setting.
+    pub foreign_addresses: Vec<IpAddr>,
 }
 
 /// The annotation that the built-in IngressClass has only in a new cluster. Browsers remember HSTS for a year, so an

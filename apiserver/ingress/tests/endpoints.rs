@@ -4,7 +4,7 @@ use std::net::Ipv4Addr;
 
 use minipod_api_types::{ParsedContent, Service};
 use minipod_apiserver_ingress::{
-    endpoints::{BackendRef, Holder, Network, Refusal, Source},
+    endpoints::{BackendRef, Holder, Network, Refusal, ServiceEndpoints},
     objects::{BackendPort, BackendService, BackendSlice},
 };
 use serde_json::{Value as Json, json};
@@ -48,7 +48,7 @@ fn resolve(service: Option<&Json>, endpoints: &[Json]) -> (Vec<String>, Option<&
     let slices: Vec<BackendSlice> = endpoints.iter().map(slice).collect();
     let service = service.cloned().map(read_service);
     let backend = BackendRef::new("a", "web", BackendPort { number: 80, name: String::new() }).expect("valid names");
-    let source = Source { service: service.as_ref(), slices: &slices, network: &network(false) };
+    let source = ServiceEndpoints { service: service.as_ref(), slices: &slices, network: &network(false) };
     let mut holder =
         |address: Ipv4Addr, _: Option<&str>| if address.octets()[2] == 1 { Holder::Pod } else { Holder::Nobody };
     let (row, note) = source.resolve(&backend, &mut holder);
@@ -119,7 +119,8 @@ fn a_pod_with_host_network_needs_the_setting_for_its_namespace() {
         let slice = json!({"ports": [{"name": "http", "port": port}], "endpoints": [{"addresses": ["192.0.2.1"]}]});
         let slices = &[read_slice(slice)];
         let network = &Network { host_network_namespaces: setting.into(), ..network(true) };
-        let (row, _) = Source { service: Some(&service), slices, network }.resolve(&backend, &mut |_, _| holder);
+        let (row, _) =
+            ServiceEndpoints { service: Some(&service), slices, network }.resolve(&backend, &mut |_, _| holder);
         assert_eq!(row.endpoints.len(), want, "{setting} {holder:?} {port}");
     }
 }

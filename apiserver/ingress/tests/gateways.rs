@@ -2,12 +2,14 @@
 
 use std::{borrow::Cow, collections::BTreeMap, net::Ipv4Addr};
 
+use minipod_api_types::{KindContent, Service, service_traffic};
 use minipod_apiserver_ingress::gateway_api::{
     ApiObject,
     inner_ports::InnerPorts,
     service::{Balancer, Cluster, NodeGateway, name_for},
-    status::Status,
+    status::GatewayApiStatus,
 };
+use minipod_apiserver_ingress::objects::BackendService;
 use minipod_proto::{
     manifest,
     v1::{ObjectMeta, Time},
@@ -32,7 +34,7 @@ fn source(text: &str) -> Source {
 
 impl World {
     /// The class, the Gateway `edge/main` with these listeners, and the Services `one` and `two` of two teams.
-    fn with_gateway(listeners: &[&str]) -> World {
+    pub fn with_gateway(listeners: &[&str]) -> World {
         let mut world = World::default();
         world.put("/GatewayClass/minipod", "controllerName: minipod.dev/gateway");
         world.put("edge/Gateway/main", &format!("gatewayClassName: minipod, listeners: [{}]", listeners.join(", ")));
@@ -54,7 +56,7 @@ impl World {
         self
     }
 
-    fn route(&mut self, text: &str, more: &str, rules: &[&str]) -> &mut World {
+    pub fn route(&mut self, text: &str, more: &str, rules: &[&str]) -> &mut World {
         self.put(text, &format!("{PARENT}, rules: [{}], {more}", rules.join(", ")))
     }
 
@@ -66,8 +68,9 @@ impl World {
         let table = self.table();
         let object = self.object(text);
         json!(match table.outcome.gateways.get(&object.source) {
-            Some(gateway) => Status::default().next_of_gateway(object, gateway, Ok(vec!["192.0.2.1".into()]), "now"),
-            None => Status::default().next(object, &table.outcome, "now"),
+            Some(gateway) =>
+                GatewayApiStatus::default().next_of_gateway(object, gateway, Ok(vec!["192.0.2.1".into()]), "now"),
+            None => GatewayApiStatus::default().next(object, &table.outcome, "now"),
         })
     }
 
@@ -372,13 +375,30 @@ fn the_service_of_a_gateway_is_repaired_and_no_other_is_taken() {
 }
 
 #[test]
+fn a_shared_gateway_says_that_it_ignores_the_source_ranges_of_its_service() {
+    let mut world = World::with_gateway(&[HTTP]);
+    let ranges = json!({"spec": {"loadBalancerSourceRanges": ["192.0.2.0/24"]}});
+    world.stored.services.insert("edge/main-minipod".to_owned(), ranges);
+    assert_eq!(world.reasons("edge/Gateway/main", ""), "Accepted Programmed");
+    world.settings = map(&[("shared-gateways", "edge/main")]);
+    assert_eq!(world.reasons("edge/Gateway/main", ""), "Accepted Programmed SourceRangesIgnored");
+    assert_eq!(world.table().reasons("edge/Gateway/main"), ["SourceRangesIgnored"]);
+    world.stored.services.insert("edge/main-minipod".to_owned(), json!({}));
+    assert_eq!(world.reasons("edge/Gateway/main", ""), "Accepted Programmed");
+
+    let annotations = map(&[(service_traffic::SOURCE_RANGES, "192.0.2.0/24")]);
+    let annotated = Service::default().to_document(ObjectMeta { annotations, ..ObjectMeta::default() });
+    assert!(BackendService::of(&annotated.into()).has_source_ranges);
+}
+
+#[test]
 fn a_status_keeps_the_entries_of_others_and_its_times() {
     let mut world = World::with_gateway(&[HTTP]);
     let table = world.route("a/HTTPRoute/r", "", &[&to("one", "")]).table();
     let entry = |name: &str, controller: &str| json!({"parentRef": {"name": name}, "controllerName": controller, "conditions": []});
     let foreign = entry("theirs", "other.example/controller");
-    let stored =
-        Status::read(&json!({"status": {"parents": [entry("former", "minipod.dev/gateway"), foreign]}}).to_string());
+    let content = json!({"status": {"parents": [entry("former", "minipod.dev/gateway"), foreign]}});
+    let stored = ApiObject::read(ApiKind::HttpRoute, &ObjectMeta::default(), &content.to_string()).status;
     let route = world.object("a/HTTPRoute/r");
     let next = stored.next(route, &table.outcome, "first");
     let json = json!(next);

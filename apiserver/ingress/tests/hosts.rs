@@ -1,6 +1,6 @@
 //! The records that say which namespace has which host.
 
-use minipod_apiserver_ingress::hosts::{KEPT_S, Plan, Records};
+use minipod_apiserver_ingress::hosts::{HostPlan, HostRecords, KEPT_S};
 use minipod_clock::Timers;
 use serde_json::json;
 
@@ -45,14 +45,14 @@ fn a_record_stays_for_a_day_after_its_last_use() {
 fn an_administrator_gives_a_host_and_a_slip_gives_it_to_nobody() {
     let mut world = World::default();
     world.records = map(&[("h", " b\n"), ("slip", "b forever"), ("Upper", "b"), ("_.x", "b"), ("unused", "b")]);
-    let given = Records::read(&world.records).to_data();
+    let given = HostRecords::read(&world.records).to_data();
     world.add("a/i", &[], &spec(&["h/ Prefix web", "slip/ Prefix web", "a/ Prefix web"]));
     world.elapsed_s = 9 * KEPT_S;
     let table = world.add("b/i", &[], &spec(&["h/ Prefix web", "*.x/ Prefix web"])).table();
     table.expect(&[("h/", "b/web"), ("slip/", "404"), ("y.x/", "b/web"), ("a/", "a/web")]);
     assert_eq!(world.records.remove("a").as_deref(), Some("a used"));
     assert_eq!(world.records, given);
-    assert_eq!(Records::read(&world.records).problems().len(), 2);
+    assert_eq!(HostRecords::read(&world.records).problems().len(), 2);
 }
 
 #[test]
@@ -142,14 +142,14 @@ fn no_order_of_changes_gives_a_used_host_to_another_namespace() {
 fn a_jump_of_the_clock_neither_frees_an_unused_host_at_once_nor_keeps_it() {
     const HOUR_MS: i64 = 3_600_000;
     let before = Timers::steady(500_000 * HOUR_MS);
-    let unused = Plan::new(&Records::read(&map(&[("h", "a used")])), &[], &[], before).records;
+    let unused = HostPlan::new(&HostRecords::read(&map(&[("h", "a used")])), &[], &[], before).records;
     for (jump_hours, kept_hours) in [(0, 24), (24, 6), (20_000, 6), (-25, 24), (-20_000, 24)] {
         let jumped = before.after(0, before.now_ms + jump_hours * HOUR_MS);
-        let unused = Plan::new(&unused, &[], &[], jumped).records;
+        let unused = HostPlan::new(&unused, &[], &[], jumped).records;
         let later = |hours: i64| jumped.after(hours * HOUR_MS, jumped.now_ms + hours * HOUR_MS);
-        let freed = (0..99).find(|hours| Plan::new(&unused, &[], &[], later(*hours)).records.owner("h").is_none());
+        let freed = (0..99).find(|hours| HostPlan::new(&unused, &[], &[], later(*hours)).records.owner("h").is_none());
         assert_eq!(freed, Some(kept_hours), "{jump_hours}");
         let restarted = Timers { steady_since_ms: later(24).now_ms, ..later(32) };
-        assert_eq!(Plan::new(&unused, &[], &[], restarted).records.owner("h"), None, "{jump_hours}: off at night");
+        assert_eq!(HostPlan::new(&unused, &[], &[], restarted).records.owner("h"), None, "{jump_hours}: off at night");
     }
 }

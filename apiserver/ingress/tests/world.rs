@@ -1,19 +1,22 @@
 //! A cluster in memory, and the table that it leads to.
 
-use std::{collections::BTreeMap, sync::Arc};
+use std::{
+    collections::{BTreeMap, BTreeSet, HashMap},
+    sync::Arc,
+};
 
-use minipod_api_types::{ParsedContent, Service};
+use minipod_api_types::{KindContent, ParsedContent, Service, dormant::ENFORCED};
 use minipod_apiserver_ingress::{
-    annotations::WRITTEN,
-    gateway_api::{self, ApiObject, Outcome, inner_ports::InnerPorts},
-    hosts::{Plan, Records},
+    gateway_api::{self, ApiObject, GatewayApiOutcome, inner_ports::InnerPorts},
+    hosts::{HostPlan, HostRecords},
     ingress::Ingress,
     key_pair::{ClusterCertificate, KeyPair},
-    objects::{BackendService, Metadata},
+    objects::BackendService,
     passwords::{Passwords, SecretType},
     settings::Settings,
-    sites::{Decision, Inputs, Objects, decide},
+    sites::{ReferencedObjects, SiteDecision, SiteInputs, decide, decide_common},
 };
+use minipod_proto::v1::{ObjectMeta, Time};
 use minipod_routing::{
     matching::{Choice, Matcher, host_name, site_for},
     path::normalise,
@@ -57,7 +60,7 @@ pub struct World {
     pub inner_ports: InnerPorts,
     /// The data of the ConfigMap with the settings.
     pub settings: BTreeMap<String, String>,
-    created_ms: i64,
+    created_s: i64,
     /// The data of the ConfigMap with the host records.
     pub records: BTreeMap<String, String>,
     /// The seconds since [`NOW_S`].
@@ -73,14 +76,12 @@ pub struct Stored {
     pub cluster_certificates: BTreeMap<String, Arc<ClusterCertificate>>,
 }
 
-impl Objects for Stored {
+impl ReferencedObjects for Stored {
     fn service(&mut self, key: &str) -> Option<Arc<BackendService>> {
         let json = self.services.get(key)?;
         let login_server_for = json["loginServerFor"].as_str().unwrap_or_default().to_owned();
-        Some(Arc::new(BackendService {
-            login_server_for,
-            spec: ParsedContent::<Service>::of_json(json.clone()).value.spec,
-        }))
+        let service = ParsedContent::<Service>::of_json(json.clone()).value.to_document(ObjectMeta::default());
+        Some(Arc::new(BackendService { login_server_for, ..BackendService::of(&service.into()) }))
     }
 
     fn config_map(&mut self, key: &str) -> Option<Arc<BTreeMap<String, String>>> {
@@ -102,23 +103,38 @@ impl Objects for Stored {
     }
 }
 
+/// The name of an annotation without a slash gets the prefix of ingress-nginx.
+pub fn read_ingress(key: &str, annotations: Pairs<'_>, spec: &Json, created_s: i64) -> Ingress {
+    let (namespace, name) = key.split_once('/').expect("a key");
+    let prefixed = |name: String| if name.contains('/') { name } else { format!("{PREFIX}{name}") };
+    let meta = ObjectMeta {
+        namespace: namespace.to_owned(),
+        name: name.to_owned(),
+        creation_timestamp: Some(Time::from_unix(created_s, 0)),
+        annotations: map(annotations).into_iter().map(|(name, value)| (prefixed(name), value)).collect(),
+        ..ObjectMeta::default()
+    };
+    Ingress::read(&meta, &ParsedContent::of_json(json!({"spec": spec})))
+}
+
 impl World {
-    /// Adds the youngest Ingress. The name of an annotation without a slash gets the prefix of ingress-nginx.
+    /// Adds the youngest Ingress.
     pub fn add(&mut self, key: &str, annotations: Pairs<'_>, spec: &Json) -> &mut World {
-        let (namespace, name) = key.split_once('/').expect("a key");
-        let prefixed = |name: String| if name.contains('/') { name } else { format!("{PREFIX}{name}") };
-        let mark = (!self.is_before_upgrade).then(|| (WRITTEN.to_owned(), "true".to_owned()));
-        let annotations =
-            map(annotations).into_iter().chain(mark).map(|(name, value)| (prefixed(name), value)).collect();
-        self.created_ms += 1;
-        let metadata = Metadata { namespace, name, created_ms: self.created_ms, annotations: &annotations };
-        self.remove(key).ingresses.push(Ingress::read(metadata, &ParsedContent::of_json(json!({"spec": spec}))));
+        let mut annotations = annotations.to_vec();
+        annotations.extend((!self.is_before_upgrade).then_some((ENFORCED, "true")));
+        self.created_s += 1;
+        let ingress = read_ingress(key, &annotations, spec, self.created_s);
+        self.remove(key).ingresses.push(ingress);
         self
     }
 
     pub fn remove(&mut self, key: &str) -> &mut World {
         self.ingresses.retain(|ingress| ingress.key != key);
         self
+    }
+
+    pub fn settings(&self) -> Settings {
+        Settings { has_hsts_default: self.has_hsts_default, ..Settings::read(&self.settings).0 }
     }
 
     /// The table after the write of the host records.
@@ -130,44 +146,50 @@ impl World {
         let now_s = NOW_S + self.elapsed_s;
         let mut ingresses: Vec<&Ingress> = self.ingresses.iter().rev().collect();
         Ingress::sort(&mut ingresses);
-        let (settings, _) = Settings::read(&self.settings);
+        let settings = self.settings();
         let mut objects: Vec<&ApiObject> = self.api_objects.iter().rev().collect();
         ApiObject::sort(&mut objects);
         let labels_of = |namespace: &str| map(&[("name", namespace)]);
-        let inputs = gateway_api::Inputs { objects: &objects, labels_of: &labels_of, settings: &settings, now_s };
+        let inputs =
+            gateway_api::GatewayApiInputs { objects: &objects, labels_of: &labels_of, settings: &settings, now_s };
         let (mut outcome, mut of_gateways) = gateway_api::decide(&inputs, &mut self.stored);
         self.inner_ports = InnerPorts::read(&self.inner_ports.next(&outcome).to_data());
-        of_gateways.rows.extend(outcome.port_rows(&self.inner_ports));
+        outcome.add_ports(&self.inner_ports, &mut of_gateways);
         let shared_hosts = &outcome.shared_hosts;
-        let plan = Plan::new(
-            &Records::read(&self.records),
+        let plan = HostPlan::new(
+            &HostRecords::read(&self.records),
             &ingresses,
             shared_hosts,
             minipod_clock::Timers::steady(now_s * 1_000),
         );
         if can_store {
             self.records = plan.records.to_data();
-            let again = Plan::new(
-                &Records::read(&self.records),
+            let again = HostPlan::new(
+                &HostRecords::read(&self.records),
                 &ingresses,
                 shared_hosts,
                 minipod_clock::Timers::steady(now_s * 1_000),
             );
             assert!(again.records == plan.records, "another API server would write the records again");
         }
-        let records = Records::read(&self.records);
-        let inputs = Inputs {
+        let records = HostRecords::read(&self.records);
+        let inputs = SiteInputs {
             ingresses: &ingresses,
             orphans: &self.orphans.iter().collect::<Vec<_>>(),
             shared_hosts,
             records: &records,
             plan: &plan,
             settings: &settings,
-            has_hsts_default: self.has_hsts_default,
+            spent_elsewhere: &HashMap::new(),
             now_s,
         };
-        let decision = decide(&inputs, &mut self.stored, of_gateways);
-        outcome.add_refused_hosts(&decision);
+        let mut decision = decide(&inputs, &mut self.stored, of_gateways);
+        let keys: BTreeSet<Arc<str>> = decision.rows.keys().cloned().collect();
+        if !keys.is_empty() {
+            let has_site = |host: &str| keys.contains(format!("site/{host}").as_str());
+            decision = decide_common(&inputs, &mut self.stored, &has_site, decision);
+        }
+        outcome.note_refused_hosts(&decision.notes);
         let read = |(key, json): (&Arc<str>, &bytes::Bytes)| {
             let row = Row::from_json(json).expect("a gateway can read every row");
             assert!(row.key() == **key && !key.contains([' ', '\n']), "{key}");
@@ -184,8 +206,8 @@ pub fn shop_with(annotations: Pairs<'_>) -> Table {
 
 pub struct Table {
     pub rows: BTreeMap<String, Row>,
-    pub decision: Decision,
-    pub outcome: Outcome,
+    pub decision: SiteDecision,
+    pub outcome: GatewayApiOutcome,
 }
 
 impl Table {

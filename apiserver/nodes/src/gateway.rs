@@ -1,75 +1,79 @@
 //! The table of the gateway, and the messages that send it to the agents. An agent gets the whole table when its
 //! session begins, and then the changed rows. A node that is not chosen for a gateway gets no row, and so no key.
 
-use std::{
-    collections::{BTreeMap, BTreeSet},
-    sync::Arc,
-};
+use std::{collections::BTreeSet, sync::Arc};
 
-use bytes::Bytes;
 use minipod_apiserver_cache::wire::EncodedMessage;
-use minipod_apiserver_ingress::note::Note;
+use minipod_apiserver_ingress::table::GatewayTable;
 use minipod_proto::v1::{GatewayChanges, ServerMessage, server_message};
 use tokio::sync::watch;
 
 /// The size above which the rows go into several messages. gRPC limits a message to 4 MiB.
 const MESSAGE_BYTES: usize = 1 << 20;
 
-/// The newest table; `None` until the cache has caught up with the store.
+/// The newest table; `None` until the cache has caught up with the store. The task `gateway` changes the table in
+/// place, and must copy it while somebody holds the `Arc`.
 pub type GatewayTables = watch::Receiver<Option<Arc<GatewayTable>>>;
 
-/// All that this API server has decided about the Ingresses.
-#[derive(Clone, Default, PartialEq)]
-pub struct GatewayTable {
-    /// The JSON of each `minipod_routing::table::Row`, by its key. Empty in a cluster without routes.
-    pub rows: BTreeMap<Arc<str>, Bytes>,
-    /// Whether the gateways may listen at port 80.
-    pub has_http: bool,
-    /// Whether the gateways may listen at port 443.
-    pub has_https: bool,
-    /// The nodes that run a gateway; `None`: all.
-    pub nodes: Option<BTreeSet<String>>,
-    /// The notes of each Ingress that the gateway serves, by its key. An Ingress without findings has an empty list.
-    pub notes: BTreeMap<String, Vec<Note>>,
-    /// The hosts of sites that need a certificate from the cluster, with the keys of the Ingresses that name them.
-    pub uncertified_hosts: BTreeMap<String, BTreeSet<String>>,
+/// The table that an agent has.
+#[derive(Clone, Copy, PartialEq)]
+enum SentTable {
+    /// Its node runs no gateway.
+    Empty,
+    Rows {
+        version: usize,
+        has_http: bool,
+        has_https: bool,
+    },
 }
 
-impl GatewayTable {
-    /// Whether this node runs a gateway.
-    #[must_use]
-    pub fn is_for(&self, node: &str) -> bool {
-        !self.rows.is_empty() && self.nodes.as_ref().is_none_or(|nodes| nodes.contains(node))
+impl SentTable {
+    fn of(table: &GatewayTable, node: &str) -> SentTable {
+        let GatewayTable { has_http, has_https, .. } = *table;
+        if table.is_for(node) {
+            SentTable::Rows { version: table.history.version, has_http, has_https }
+        } else {
+            SentTable::Empty
+        }
     }
+}
 
-    /// The messages that turn `old` into this table; without `old`, those of the whole table.
-    fn changes_since(&self, old: Option<&GatewayTable>) -> Vec<GatewayChanges> {
-        let empty = GatewayChanges { has_http: self.has_http, has_https: self.has_https, ..GatewayChanges::default() };
-        let mut messages = Vec::new();
-        let mut message = GatewayChanges { is_complete: old.is_none(), ..empty.clone() };
-        let mut bytes = 0;
-        for (key, row) in self.rows.iter().filter(|(key, row)| old.and_then(|old| old.rows.get(*key)) != Some(row)) {
-            if bytes > MESSAGE_BYTES {
-                messages.push(GatewayChanges { has_more: true, ..std::mem::replace(&mut message, empty.clone()) });
-                bytes = 0;
-            }
-            bytes += key.len() + row.len();
-            message.rows.insert(key.to_string(), row.clone());
-        }
-        let gone = old.iter().flat_map(|old| old.rows.keys()).filter(|key| !self.rows.contains_key(*key));
-        message.removed_rows = gone.map(|key| key.to_string()).collect();
-        if message != empty || old.is_some_and(|old| (old.has_http, old.has_https) != (self.has_http, self.has_https)) {
-            messages.push(message);
-        }
-        messages
+/// The messages that bring an agent from the state `old` to the state `new` of this table.
+fn changes(table: &GatewayTable, old: Option<SentTable>, new: SentTable) -> Vec<GatewayChanges> {
+    if old == Some(new) {
+        return Vec::new();
     }
+    let SentTable::Rows { has_http, has_https, .. } = new else {
+        return vec![GatewayChanges { is_complete: true, ..GatewayChanges::default() }];
+    };
+    let changed = if let Some(SentTable::Rows { version, .. }) = old { table.history.since(version) } else { None };
+    let empty = GatewayChanges { has_http, has_https, ..GatewayChanges::default() };
+    let mut messages = Vec::new();
+    let mut message = GatewayChanges { is_complete: changed.is_none(), ..empty.clone() };
+    let mut bytes = 0;
+    let keys: BTreeSet<&str> = changed.unwrap_or_else(|| table.rows.keys().map(|key| &**key).collect());
+    for key in keys {
+        if bytes > MESSAGE_BYTES {
+            messages.push(GatewayChanges { has_more: true, ..std::mem::replace(&mut message, empty.clone()) });
+            bytes = 0;
+        }
+        bytes += key.len();
+        if let Some(row) = table.rows.get(key) {
+            bytes += row.len();
+            message.rows.insert(key.to_owned(), row.clone());
+        } else {
+            message.removed_rows.push(key.to_owned());
+        }
+    }
+    messages.push(message);
+    messages
 }
 
 /// Tracks which table a session has sent to its agent.
 pub(super) struct AgentGateway {
     tables: GatewayTables,
     node: String,
-    sent: Option<Arc<GatewayTable>>,
+    sent: Option<SentTable>,
 }
 
 impl AgentGateway {
@@ -84,40 +88,61 @@ impl AgentGateway {
         if self.tables.changed().await.is_err() {
             return std::future::pending().await;
         }
-        let Some(table) = self.tables.borrow_and_update().clone() else { return Vec::new() };
-        let table = if table.is_for(&self.node) { table } else { Arc::default() };
-        let old = self.sent.replace(Arc::clone(&table));
+        let table = self.tables.borrow_and_update();
+        let Some(table) = table.as_deref() else { return Vec::new() };
+        let new = SentTable::of(table, &self.node);
         let wrap = |changes| ServerMessage { message: Some(server_message::Message::Gateway(changes)) };
-        let changes = table.changes_since(old.as_deref());
+        let changes = changes(table, self.sent.replace(new), new);
         changes.into_iter().map(|changes| EncodedMessage::Plain(Box::new(wrap(changes)))).collect()
     }
 }
 
 #[cfg(test)]
 mod tests {
+    use bytes::Bytes;
+
     use super::*;
 
     #[test]
     fn an_agent_gets_only_changes_and_no_message_is_too_large() {
-        let row = |number: usize| (Arc::from(format!("site/{number}")), Bytes::from(vec![b'a'; 2_000]));
-        let old = GatewayTable { rows: (0..3_000).map(row).collect(), has_http: true, ..GatewayTable::default() };
-        let whole = old.changes_since(None);
+        let mut table = GatewayTable { has_http: true, ..GatewayTable::default() };
+        for number in 0..3_000 {
+            table.set_row(format!("site/{number}").into(), Some(&vec![b'a'; 2_000].into()));
+        }
+        let since = |table: &GatewayTable, old| changes(table, old, SentTable::of(table, "n"));
+        let old = Some(SentTable::of(&table, "n"));
+        let whole = since(&table, None);
         let marks: Vec<_> = whole.iter().map(|part| (part.is_complete, part.has_more)).collect();
         assert_eq!(marks, [(true, true), (false, true), (false, true), (false, true), (false, true), (false, false)]);
         assert_eq!(whole.iter().map(|part| part.rows.len()).sum::<usize>(), 3_000);
-        assert_eq!(old.changes_since(Some(&old)), []);
+        assert_eq!(since(&table, old), []);
+        let without_port = GatewayTable { has_http: false, ..table.clone() };
+        assert_eq!(since(&without_port, old), [GatewayChanges::default()]);
 
-        let mut new = old.clone();
-        new.rows.remove("site/1");
-        new.rows.insert("site/2".into(), "b".into());
+        table.set_row("site/1".into(), None);
+        table.set_row("site/2".into(), Some(&"b".into()));
         let want = GatewayChanges {
             rows: [("site/2".to_owned(), Bytes::from("b"))].into(),
             removed_rows: vec!["site/1".into()],
             has_http: true,
             ..GatewayChanges::default()
         };
-        assert_eq!(new.changes_since(Some(&old)), [want]);
-        let without_port = GatewayTable { has_http: false, ..old.clone() };
-        assert_eq!(without_port.changes_since(Some(&old)), [GatewayChanges::default()]);
+        assert_eq!(since(&table, old), [want]);
+    }
+
+    #[test]
+    fn an_agent_gets_the_whole_table_if_it_is_far_behind_or_has_had_no_gateway() {
+        let mut table = GatewayTable::default();
+        table.set_row("settings".into(), Some(&"a".into()));
+        let old = SentTable::of(&table, "n");
+        for number in 0..20_000 {
+            table.set_row("site/a".into(), Some(&number.to_string().into()));
+        }
+        let new = SentTable::of(&table, "n");
+        let summary = |old, new| {
+            changes(&table, Some(old), new).iter().map(|part| (part.is_complete, part.rows.len())).collect::<Vec<_>>()
+        };
+        assert_eq!([summary(old, new), summary(SentTable::Empty, new)], [[(true, 2)], [(true, 2)]]);
+        assert_eq!(summary(new, SentTable::Empty), [(true, 0)]);
     }
 }

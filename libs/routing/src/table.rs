@@ -32,6 +32,8 @@ pub enum Row {
 
 /// The start of the key of a [`Site`]. The rest is its host, after the name of its listener if it has one.
 pub const SITE_PREFIX: &str = "site/";
+/// The start of the key of a [`Backend`].
+pub const BACKEND_PREFIX: &str = "backend/";
 /// The start of the key of a [`Port`].
 pub const PORT_PREFIX: &str = "port/";
 
@@ -44,7 +46,7 @@ impl Row {
             Row::Site(Site { listener: None, host, .. }) => format!("{SITE_PREFIX}{host}"),
             Row::Site(Site { listener: Some(listener), host, .. }) => format!("{SITE_PREFIX}{listener}/{host}"),
             Row::Port(port) => format!("{PORT_PREFIX}{}", Port::name_of(&port.gateway, port.number)),
-            Row::Backend(backend) => format!("backend/{}", backend.name),
+            Row::Backend(backend) => format!("{BACKEND_PREFIX}{}", backend.name),
             Row::Certificate(certificate) => format!("certificate/{}", certificate.name),
             Row::Challenge(challenge) => format!("challenge/{}", challenge.host),
         }

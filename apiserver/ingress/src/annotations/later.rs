@@ -1,11 +1,9 @@
 //! The annotations that an earlier release has stored without effect. An upgrade must not open or close a site. So they
-//! count only when a client has written the Ingress again, which adds the annotation [`WRITTEN`].
+//! count only when a client has written the Ingress again, which adds the annotation `minipod.dev/enforced`.
 
 use super::unknown::{self, Effect, PREFIX};
 use crate::note::{AWAITS_WRITE, Note, Stage};
 
-/// The annotation that gives an Ingress its whole meaning.
-pub const WRITTEN: &str = "minipod.dev/enforced";
 /// The annotation with headers for the answers of an Ingress, one on each line.
 pub(super) const RESPONSE_HEADERS: &str = "minipod.dev/response-headers";
 /// The starts of the names that an earlier release did not know.

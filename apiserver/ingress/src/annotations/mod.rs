@@ -25,7 +25,6 @@ use std::collections::BTreeMap;
 
 pub(crate) use actions::Redirect;
 pub(crate) use guards::{AuthServer, GuardOptions};
-pub use later::WRITTEN;
 pub(crate) use later::awaits_write;
 use minipod_routing::route::{Canary, Cors, Forward, HeaderEdit, Headers, Protocol};
 use reader::{Parsed, Reader, boolean};

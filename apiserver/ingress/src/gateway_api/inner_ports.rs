@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, HashSet};
 
 use minipod_routing::gateway_api::INNER_PORTS;
 
-use super::Outcome;
+use super::GatewayApiOutcome;
 
 /// The ports of all Gateways of a cluster. Their records take half of a ConfigMap.
 pub(super) const MAX_PORTS: usize = 10_000;
@@ -68,7 +68,7 @@ impl InnerPorts {
     /// The records that these Gateways need. The inner ports are given in a circle. So a node with old packet rules
     /// does not send the clients of a deleted Gateway to a new one.
     #[must_use]
-    pub fn next(&self, outcome: &Outcome) -> InnerPorts {
+    pub fn next(&self, outcome: &GatewayApiOutcome) -> InnerPorts {
         let wanted =
             outcome.gateways.values().flat_map(|it| it.ports().into_iter().map(|port| (it.uid.clone(), port.number)));
         let (old, new): (Vec<_>, Vec<_>) = wanted.partition(|key| self.given.contains_key(key));

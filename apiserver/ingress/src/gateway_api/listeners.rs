@@ -13,11 +13,12 @@ use minipod_routing::{
 
 use super::{
     objects::{AllowedNamespaces, ApiObject, GatewaySpec, Infrastructure, ListenerSpec},
+    service::key_for,
     status::{ACCEPTED, Condition, Problem, UNSUPPORTED_VALUE},
     work::{INVALID_CERTIFICATE, Work},
 };
 use crate::{
-    note::Stage,
+    note::{Note, Stage},
     text::{self, quoted},
 };
 
@@ -35,6 +36,8 @@ pub struct Gateway {
     /// The address that its spec asks for.
     pub(super) address: Option<Ipv4Addr>,
     pub(super) infrastructure: Infrastructure,
+    /// Set if the Gateway is shared, and its Service has source ranges.
+    pub(super) ignored_ranges: Option<Problem>,
 }
 
 pub(super) struct Listener {
@@ -94,13 +97,16 @@ impl Gateway {
             ))
         } else {
             let bytes = listeners.iter().map(|it| serde_json::to_vec(&it.row).map_or(0, |json| json.len())).sum();
-            let limit = work.budget.take_bytes(&source.namespace, bytes).err();
-            address.clone().err().or(limit.map(|limit| Problem::new("Invalid", limit)))
+            let limit = work.budget.take_of_namespace(&source.namespace, bytes, 0).err();
+            address.clone().err().or(limit.map(|limit| Problem::new("Invalid", limit.to_string())))
         };
         if problem.is_none() {
             *used_ports += ports.len();
         }
+        let ignored_ranges = if is_shared { ignored_ranges(work, source) } else { None };
         let notes = work.notes(source);
+        notes
+            .extend(ignored_ranges.iter().map(|problem| Note { is_fatal: false, ..problem.note(Stage::Listener, "") }));
         notes.extend(problem.iter().map(|problem| problem.note(Stage::Listener, "")));
         for listener in &listeners {
             let subject = format!("the listener {}: ", listener.name);
@@ -120,6 +126,7 @@ impl Gateway {
             is_shared,
             address: address.unwrap_or_default(),
             infrastructure: spec.infrastructure.clone(),
+            ignored_ranges,
         }
     }
 
@@ -132,6 +139,17 @@ impl Gateway {
         let port = |(number, listeners)| Port { gateway: self.source.key(), number, inner: 0, listeners };
         by_number.into_iter().map(port).collect()
     }
+}
+
+/// The clients of a shared Gateway come by the nodes' ports, and do not pass its Service.
+fn ignored_ranges(work: &mut Work<'_>, gateway: &Source) -> Option<Problem> {
+    let key = key_for(gateway);
+    work.objects.service(&key).filter(|service| service.has_source_ranges)?;
+    let message = format!(
+        "the source ranges of the Service {key} have no effect, because the Gateway is shared: all clients reach it. \
+         Remove the ranges, or take the Gateway out of the setting shared-gateways"
+    );
+    Some(Problem::new("SourceRangesIgnored", message))
 }
 
 fn wanted_address(spec: &GatewaySpec) -> Result<Option<Ipv4Addr>, Problem> {

@@ -41,13 +41,14 @@ use status::{Condition, Problem};
 use work::Work;
 
 use crate::{
-    key_pair::{EncodedRow, encode},
+    key_pair::encode,
+    note::Note,
     settings::Settings,
-    sites::{Decision, HOST_PENDING, Objects, SharedHost},
+    sites::{HOST_PENDING, ReferencedObjects, SharedHost, SiteDecision},
 };
 
-/// All that a decision depends on, beside the [`Objects`].
-pub struct Inputs<'a> {
+/// All that a decision depends on, beside the [`ReferencedObjects`].
+pub struct GatewayApiInputs<'a> {
     /// All objects of the Gateway API, the [oldest first](ApiObject::sort).
     pub objects: &'a [&'a ApiObject],
     /// The labels of a namespace.
@@ -60,7 +61,7 @@ pub struct Inputs<'a> {
 
 /// The result for the objects of minipod's classes.
 #[derive(Default)]
-pub struct Outcome {
+pub struct GatewayApiOutcome {
     /// The condition `Accepted` of each class, by its name.
     classes: HashMap<String, Condition>,
     /// The Gateways of the accepted classes.
@@ -71,10 +72,14 @@ pub struct Outcome {
     pub shared_hosts: Vec<SharedHost>,
 }
 
-/// Decides the sites of the listeners, and the conditions. The rows of the ports come from [`Outcome::port_rows`].
-pub fn decide<'a>(inputs: &Inputs<'a>, objects: &'a mut dyn Objects) -> (Outcome, Decision) {
+/// Decides the sites of the listeners, and the conditions. The rows of the ports come from
+/// [`GatewayApiOutcome::add_ports`].
+pub fn decide<'a>(
+    inputs: &GatewayApiInputs<'a>,
+    objects: &'a mut dyn ReferencedObjects,
+) -> (GatewayApiOutcome, SiteDecision) {
     let mut work = Work::new(inputs, objects);
-    let mut outcome = Outcome::default();
+    let mut outcome = GatewayApiOutcome::default();
     for object in inputs.objects {
         if let Spec::Class(class) = &object.spec
             && class.controller_name == CONTROLLER
@@ -105,30 +110,36 @@ pub fn decide<'a>(inputs: &Inputs<'a>, objects: &'a mut dyn Objects) -> (Outcome
     (outcome, decision)
 }
 
-impl Outcome {
-    /// Gives a condition to each route that has not got one of its [`Outcome::shared_hosts`].
-    pub fn add_refused_hosts(&mut self, decision: &Decision) {
+impl GatewayApiOutcome {
+    /// Gives a condition to each route that has not got one of its [`GatewayApiOutcome::shared_hosts`].
+    pub fn note_refused_hosts(&mut self, notes: &BTreeMap<String, Vec<Note>>) {
         for (route, parents) in &mut self.routes {
-            let notes = decision.notes.get(&route.to_string()).into_iter().flatten();
+            let notes = notes.get(&route.to_string()).into_iter().flatten();
             let refusals = notes.filter(|note| note.host.is_some() && note.reason != HOST_PENDING);
             let refusals: Vec<Problem> = refusals.map(|note| Problem::new(note.reason, note.message.clone())).collect();
-            let Some(problem) = Problem::joined(&refusals) else { continue };
+            let problem = Problem::joined(&refusals);
             for (parent, conditions) in parents {
+                conditions.retain(|condition| condition.r#type != status::HAS_HOSTS);
                 let gateway = parent.gateway(&route.namespace).and_then(|source| self.gateways.get(&source));
-                if gateway.is_some_and(|gateway| gateway.is_shared) {
-                    conditions.push(Condition::of(status::HAS_HOSTS, Some(problem.clone())));
+                if problem.is_some() && gateway.is_some_and(|gateway| gateway.is_shared) {
+                    conditions.push(Condition::of(status::HAS_HOSTS, problem.clone()));
                 }
             }
         }
     }
 
-    /// The rows of the ports that have their inner port.
-    pub fn port_rows<'a>(&'a self, inner_ports: &'a InnerPorts) -> impl Iterator<Item = EncodedRow> + 'a {
-        self.gateways.values().flat_map(move |gateway| {
-            gateway.ports().into_iter().filter_map(move |port| {
-                let inner = inner_ports.get(&gateway.uid, port.number)?;
-                Some(encode(&Row::Port(Port { inner, ..port })))
-            })
-        })
+    /// Adds the rows of the ports that have their inner port. Without such a port, no gateway needs the other rows.
+    pub fn add_ports(&self, inner_ports: &InnerPorts, decision: &mut SiteDecision) {
+        let mut rows = Vec::new();
+        for gateway in self.gateways.values() {
+            for port in gateway.ports() {
+                let inner = inner_ports.get(&gateway.uid, port.number);
+                rows.extend(inner.map(|inner| encode(&Row::Port(Port { inner, ..port }))));
+            }
+        }
+        if rows.is_empty() {
+            (decision.rows, decision.backends) = Default::default();
+        }
+        decision.rows.extend(rows);
     }
 }

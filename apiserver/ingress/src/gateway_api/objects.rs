@@ -5,16 +5,17 @@ use std::{
     sync::OnceLock,
 };
 
-use minipod_proto::v1::{LabelSelector, ObjectMeta};
+use minipod_proto::v1::{LabelSelector, Object, ObjectMeta};
 use minipod_routing::gateway_api::{ApiKind, GROUP, Source};
 use serde::{
     Deserialize, Serialize,
     de::{DeserializeOwned, IgnoredAny},
 };
+use serde_json::Value as Json;
 
-use crate::objects::{self, WithSpec};
+use super::status::GatewayApiStatus;
 
-/// An object of the Gateway API. The caller keeps it until its generation changes.
+/// An object of the Gateway API. The caller keeps its spec until its generation changes.
 #[derive(Debug)]
 pub struct ApiObject {
     /// Its kind and its name.
@@ -25,6 +26,8 @@ pub struct ApiObject {
     pub generation: i64,
     created_s: i64,
     pub(super) spec: Spec,
+    /// Empty if it has a field of a wrong type.
+    pub status: GatewayApiStatus,
 }
 
 #[derive(Debug)]
@@ -36,21 +39,42 @@ pub(super) enum Spec {
     BackendTls(PolicySpec),
 }
 
+/// As in Kubernetes, null stands for an absent field.
+fn remove_nulls(json: &mut Json) {
+    match json {
+        Json::Object(fields) => {
+            fields.retain(|_, value| !value.is_null());
+            fields.values_mut().for_each(remove_nulls);
+        }
+        Json::Array(items) => items.iter_mut().for_each(remove_nulls),
+        _ => {}
+    }
+}
+
+fn field<T: Default + DeserializeOwned>(content: &Json, name: &str) -> T {
+    T::deserialize(&content[name]).unwrap_or_default()
+}
+
 impl ApiObject {
+    /// Reads a stored object of this kind.
+    #[must_use]
+    pub fn of(kind: ApiKind, object: &Object) -> ApiObject {
+        ApiObject::read(kind, object.meta(), object.as_document().map_or("", |document| &document.content))
+    }
+
     /// Reads an object. `content` is its JSON. A spec with a field of a wrong type counts as empty.
     #[must_use]
     pub fn read(kind: ApiKind, meta: &ObjectMeta, content: &str) -> ApiObject {
-        fn spec<T: Default + DeserializeOwned>(content: &str) -> T {
-            objects::read::<WithSpec<T>>(content).unwrap_or_default().spec
-        }
+        let mut json: Json = serde_json::from_str(content).unwrap_or_default();
+        remove_nulls(&mut json);
         let spec = match kind {
-            ApiKind::GatewayClass => Spec::Class(spec(content)),
-            ApiKind::Gateway => Spec::Gateway(spec(content)),
+            ApiKind::GatewayClass => Spec::Class(field(&json, "spec")),
+            ApiKind::Gateway => Spec::Gateway(field(&json, "spec")),
             ApiKind::GrpcRoute | ApiKind::HttpRoute | ApiKind::TlsRoute => {
-                Spec::Route(RouteSpec { bytes: super::size::of_route(&meta.name, content), ..spec(content) })
+                Spec::Route(RouteSpec { bytes: super::size::of_route(&meta.name, &json), ..field(&json, "spec") })
             }
-            ApiKind::ReferenceGrant => Spec::Grant(spec(content)),
-            ApiKind::BackendTlsPolicy => Spec::BackendTls(spec(content)),
+            ApiKind::ReferenceGrant => Spec::Grant(field(&json, "spec")),
+            ApiKind::BackendTlsPolicy => Spec::BackendTls(field(&json, "spec")),
         };
         ApiObject {
             source: Source::new(kind, &meta.namespace, &meta.name),
@@ -58,6 +82,7 @@ impl ApiObject {
             generation: meta.generation,
             created_s: meta.creation_timestamp.map_or(0, |time| time.seconds),
             spec,
+            status: field(&json, "status"),
         }
     }
 
@@ -82,6 +107,13 @@ impl ApiObject {
     pub fn parents(&self) -> impl Iterator<Item = Source> {
         let parents = if let Spec::Route(spec) = &self.spec { &spec.parent_refs[..] } else { &[] };
         parents.iter().filter_map(|parent| parent.gateway(&self.source.namespace))
+    }
+
+    /// Whether a route has a backend with this name.
+    #[must_use]
+    pub fn leads_to(&self, service: &str) -> bool {
+        let rules = if let Spec::Route(spec) = &self.spec { &spec.rules[..] } else { &[] };
+        rules.iter().flat_map(|rule| &rule.backend_refs).any(|backend| backend.reference.name == service)
     }
 
     /// The hosts that a route names.

@@ -10,7 +10,7 @@ use minipod_routing::{
 };
 
 use super::{
-    Outcome,
+    GatewayApiOutcome,
     listeners::{Gateway, Listener, Namespaces},
     matches::Rank,
     objects::{ApiObject, ParentRef, RouteSpec},
@@ -48,7 +48,7 @@ pub(super) fn attach<'a>(
     work: &mut Work<'a>,
     object: &'a ApiObject,
     spec: &RouteSpec,
-    outcome: &mut Outcome,
+    outcome: &mut GatewayApiOutcome,
     sites: &mut Sites,
 ) -> Vec<(ParentRef, Vec<Condition>)> {
     let source = &object.source;

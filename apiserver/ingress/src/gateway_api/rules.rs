@@ -16,7 +16,7 @@ use super::{
     status::Problem,
     work::Work,
 };
-use crate::{endpoints::BackendRef, text::quoted};
+use crate::{endpoints::BackendRef, sites::ReachedLimit, text::quoted};
 
 /// The key and the names of a site.
 const SITE_NAME_BYTES: usize = 300;
@@ -47,15 +47,15 @@ fn failure(source: &Source, cause: &str) -> Action {
 }
 
 impl Rules {
-    /// The rules of a route for this number of sites. The error names the limit of the route's namespace.
-    pub fn read<'a>(work: &mut Work<'a>, source: &'a Source, spec: &RouteSpec, sites: usize) -> Result<Rules, String> {
-        work.budget.take_bytes(&source.namespace, sites.saturating_mul(SITE_NAME_BYTES + spec.bytes))?;
+    /// The rules of a route for this number of sites.
+    pub fn read(work: &mut Work<'_>, source: &Source, spec: &RouteSpec, sites: usize) -> Result<Rules, ReachedLimit> {
+        work.budget.take_of_namespace(&source.namespace, sites.saturating_mul(SITE_NAME_BYTES + spec.bytes), 0)?;
         let mut rules = Rules::default();
         for (index, rule) in spec.rules.iter().enumerate() {
             rules.add(work, source, rule, index);
         }
         let patterns = rules.routes.iter().flat_map(|it| matches::patterns(&it.route)).count();
-        work.budget.take(&source.namespace, &[], patterns * sites)?;
+        work.budget.take_of_namespace(&source.namespace, 0, patterns * sites)?;
         rules.drop_invalid_patterns(spec);
         Ok(rules)
     }

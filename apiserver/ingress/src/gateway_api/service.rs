@@ -7,7 +7,10 @@ use minipod_api_types::{
     AddressType, Endpoint, EndpointConditions, EndpointPort, EndpointSlice, IntOrString, Protocol, Service,
     ServicePort, ServiceSpec, ServiceType, TrafficPolicy,
 };
-use minipod_proto::v1::{Document, ObjectMeta, OwnerReference};
+use minipod_proto::{
+    Kind,
+    v1::{Document, ObjectMeta, OwnerReference},
+};
 use minipod_routing::gateway_api::{ApiKind, GROUP, Source};
 use serde_json::json;
 
@@ -64,7 +67,7 @@ pub struct Cluster<'a> {
 }
 
 /// The writes for one Gateway, and its addresses.
-pub struct Plan {
+pub struct GatewayServicePlan {
     /// The Service, if it must be created or changed.
     pub service: Option<Document>,
     /// The same for the EndpointSlice.
@@ -86,6 +89,12 @@ pub fn name_for(gateway: &str) -> String {
     format!("g-{stem}-{digest:08x}{SUFFIX}")
 }
 
+/// The key of a Gateway's Service and EndpointSlice.
+#[must_use]
+pub fn key_for(gateway: &Source) -> String {
+    format!("{}/{}", gateway.namespace, name_for(&gateway.name))
+}
+
 /// Whether a Service or an EndpointSlice belongs to the Gateway with this uid.
 #[must_use]
 pub fn belongs_to(meta: &ObjectMeta, uid: &str) -> bool {
@@ -101,9 +110,14 @@ impl Gateway {
 
     /// Compares the stored objects with the name of [`name_for`] to those that an accepted Gateway needs.
     #[must_use]
-    pub fn plan(&self, cluster: &Cluster<'_>, service: Option<&Document>, slice: Option<&Document>) -> Plan {
+    pub fn plan(
+        &self,
+        cluster: &Cluster<'_>,
+        service: Option<&Document>,
+        slice: Option<&Document>,
+    ) -> GatewayServicePlan {
         let name = name_for(&self.source.name);
-        let without_writes = |problem| Plan { service: None, slice: None, addresses: Err(problem) };
+        let without_writes = |problem| GatewayServicePlan { service: None, slice: None, addresses: Err(problem) };
         if service.into_iter().chain(slice).any(|stored| !belongs_to(stored.meta(), &self.uid)) {
             let message =
                 format!("a Service or an EndpointSlice {name} exists already: delete it, or rename the Gateway");
@@ -133,15 +147,15 @@ impl Gateway {
             self.addresses(cluster, &stored, &name)
         };
 
-        let mut new_service = self.document(service, ("v1", "Service"), &name, &[]);
+        let mut new_service = self.document(service, Kind::Service, &name, &[]);
         if stored.spec != spec {
             new_service.set_content(json!(Service { spec, ..stored }));
         }
-        let mut new_slice = self.document(slice, ("discovery.k8s.io/v1", "EndpointSlice"), &name, &slice_labels(&name));
+        let mut new_slice = self.document(slice, Kind::EndpointSlice, &name, &slice_labels(&name));
         if !is_same_slice(&stored_slice, &wanted_slice) {
             new_slice.set_content(json!(wanted_slice));
         }
-        Plan {
+        GatewayServicePlan {
             service: Some(new_service).filter(|new| Some(new) != service),
             slice: Some(new_slice).filter(|new| Some(new) != slice),
             addresses,
@@ -215,13 +229,7 @@ impl Gateway {
     }
 
     /// The stored object or a new one, with the metadata that it must have.
-    fn document(
-        &self,
-        stored: Option<&Document>,
-        (api_version, kind): (&str, &str),
-        name: &str,
-        labels: &[(&str, &str)],
-    ) -> Document {
+    fn document(&self, stored: Option<&Document>, kind: Kind, name: &str, labels: &[(&str, &str)]) -> Document {
         let Source { namespace, name: gateway, .. } = &self.source;
         let mut document = stored.cloned().unwrap_or_else(|| {
             let owner = OwnerReference {
@@ -232,8 +240,7 @@ impl Gateway {
                 controller: Some(true),
                 block_owner_deletion: None,
             };
-            let mut new =
-                Document { api_version: api_version.to_owned(), kind: kind.to_owned(), ..Document::default() };
+            let mut new = Document::empty(kind);
             let meta = new.meta_mut();
             (meta.namespace, meta.name, meta.owner_references) = (namespace.clone(), name.to_owned(), vec![owner]);
             new

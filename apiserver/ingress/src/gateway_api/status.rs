@@ -10,14 +10,11 @@ use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value as Json};
 
 use super::{
-    ApiObject, Gateway, Outcome,
+    ApiObject, Gateway, GatewayApiOutcome,
     listeners::Listener,
     objects::{Address, GroupKind, ParentRef},
 };
-use crate::{
-    note::{Note, Stage},
-    objects,
-};
+use crate::note::{Note, Stage};
 
 /// The types of conditions. Each is also the reason of a condition that holds.
 pub const ACCEPTED: &str = "Accepted";
@@ -28,7 +25,10 @@ pub(super) const PARTIALLY_INVALID: &str = "PartiallyInvalid";
 const CONFLICTED: &str = "Conflicted";
 /// Only a route of a shared Gateway has this condition, and only while it lacks a host at the nodes' ports.
 pub(super) const HAS_HOSTS: &str = "minipod.dev/HasHosts";
-const OWN_TYPES: [&str; 6] = [ACCEPTED, PROGRAMMED, RESOLVED_REFS, PARTIALLY_INVALID, CONFLICTED, HAS_HOSTS];
+/// Only a shared Gateway has this condition, and only while its Service has source ranges, which it ignores.
+const LIMITS_CLIENTS: &str = "minipod.dev/LimitsClients";
+const OWN_TYPES: [&str; 7] =
+    [ACCEPTED, PROGRAMMED, RESOLVED_REFS, PARTIALLY_INVALID, CONFLICTED, HAS_HOSTS, LIMITS_CLIENTS];
 pub(super) const UNSUPPORTED_VALUE: &str = "UnsupportedValue";
 /// The addresses in the status of a Gateway.
 const ADDRESSES: usize = 16;
@@ -144,7 +144,7 @@ pub struct StoredCondition {
 /// The status of a class, a Gateway or a route.
 #[derive(Debug, Clone, Default, PartialEq, Deserialize, Serialize)]
 #[serde(default, rename_all = "camelCase")]
-pub struct Status {
+pub struct GatewayApiStatus {
     /// Of a class or a Gateway.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub conditions: Vec<StoredCondition>,
@@ -208,16 +208,11 @@ impl Stamp<'_> {
     }
 }
 
-impl Status {
-    /// Reads the status from the JSON of an object.
+impl GatewayApiStatus {
+    /// Whether another controller than minipod has taken a route.
     #[must_use]
-    pub fn read(content: &str) -> Status {
-        #[derive(Default, Deserialize)]
-        #[serde(default)]
-        struct WithStatus {
-            status: Status,
-        }
-        objects::read::<WithStatus>(content).unwrap_or_default().status
+    pub fn has_foreign_parent(&self) -> bool {
+        self.parents.iter().flatten().any(|parent| parent.controller_name != CONTROLLER)
     }
 
     /// The addresses of a Gateway.
@@ -227,7 +222,7 @@ impl Status {
 
     /// The status that a class or a route should have. `now` is the time as RFC 3339.
     #[must_use]
-    pub fn next(&self, object: &ApiObject, outcome: &Outcome, now: &str) -> Status {
+    pub fn next(&self, object: &ApiObject, outcome: &GatewayApiOutcome, now: &str) -> GatewayApiStatus {
         let stamp = Stamp { generation: object.generation, now };
         let mut next = self.clone();
         if let Some(accepted) = outcome.classes.get(&object.source.name).filter(|_| object.controller().is_some()) {
@@ -261,7 +256,7 @@ impl Status {
         gateway: &Gateway,
         addresses: Result<Vec<String>, Problem>,
         now: &str,
-    ) -> Status {
+    ) -> GatewayApiStatus {
         let stamp = Stamp { generation: object.generation, now };
         let problem = gateway.accepted.problem().or(addresses.as_ref().err().cloned());
         let of_listener = |listener: &Listener| {
@@ -278,7 +273,8 @@ impl Status {
         let listeners = gateway.listeners.iter().map(of_listener).collect();
         let is_idle = gateway.listeners.iter().all(|listener| defect(listener).is_some());
         let problem = problem.or(is_idle.then(|| Problem::new("Invalid", "no listener works".to_owned())));
-        let conditions = [gateway.accepted.clone(), Condition::of(PROGRAMMED, problem)];
+        let mut conditions = vec![gateway.accepted.clone(), Condition::of(PROGRAMMED, problem)];
+        conditions.extend(gateway.ignored_ranges.clone().map(|problem| Condition::of(LIMITS_CLIENTS, Some(problem))));
         let address = |value: String| {
             let kind = if value.parse::<IpAddr>().is_ok() { "IPAddress" } else { "Hostname" };
             Address { r#type: kind.to_owned(), value }
@@ -289,17 +285,22 @@ impl Status {
             Err(problem) if problem.reason == "Pending" => self.addresses.clone(),
             addresses => addresses.unwrap_or_default().into_iter().take(ADDRESSES).map(address).collect(),
         };
-        Status { conditions: stamp.conditions(&conditions, &self.conditions), addresses, listeners, ..self.clone() }
+        GatewayApiStatus {
+            conditions: stamp.conditions(&conditions, &self.conditions),
+            addresses,
+            listeners,
+            ..self.clone()
+        }
     }
 
     /// The status of a Gateway that minipod has served, and whose class is gone or invalid.
     #[must_use]
-    pub fn without_class(&self, object: &ApiObject, now: &str) -> Status {
+    pub fn without_class(&self, object: &ApiObject, now: &str) -> GatewayApiStatus {
         let message =
             format!("the GatewayClass {} does not exist, or is not accepted", object.class().unwrap_or_default());
         let conditions = [ACCEPTED, PROGRAMMED].map(|name| Condition::of(name, Some(Problem::pending(&message))));
         let conditions = Stamp { generation: object.generation, now }.conditions(&conditions, &self.conditions);
-        Status { conditions, ..Status::default() }
+        GatewayApiStatus { conditions, ..GatewayApiStatus::default() }
     }
 }
 

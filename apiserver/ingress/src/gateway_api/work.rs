@@ -8,7 +8,7 @@ use minipod_routing::{
 };
 
 use super::{
-    Inputs,
+    GatewayApiInputs,
     objects::{BackendSpec, GrantSpec, Reference, Spec},
     status::Problem,
 };
@@ -16,7 +16,7 @@ use crate::{
     endpoints::{self, BackendRef},
     note::Note,
     objects::BackendPort,
-    sites::{Budget, Decision, Objects},
+    sites::{Budget, ReferencedObjects, SiteDecision},
     text::quoted,
 };
 
@@ -25,7 +25,7 @@ const NO_BACKEND: &str = "BackendNotFound";
 pub(super) const INVALID_CERTIFICATE: &str = "InvalidCertificateRef";
 
 pub(super) struct Work<'a> {
-    objects: &'a mut dyn Objects,
+    pub objects: &'a mut dyn ReferencedObjects,
     labels_of: &'a dyn Fn(&str) -> BTreeMap<String, String>,
     known_labels: HashMap<&'a str, BTreeMap<String, String>>,
     /// By their namespace.
@@ -36,11 +36,11 @@ pub(super) struct Work<'a> {
     pub budget: Budget<'a>,
     /// The ports of the Gateways so far, by namespace.
     pub ports: HashMap<&'a str, usize>,
-    pub decision: Decision,
+    pub decision: SiteDecision,
 }
 
 impl<'a> Work<'a> {
-    pub fn new(inputs: &Inputs<'a>, objects: &'a mut dyn Objects) -> Work<'a> {
+    pub fn new(inputs: &GatewayApiInputs<'a>, objects: &'a mut dyn ReferencedObjects) -> Work<'a> {
         let mut grants: HashMap<&str, Vec<&GrantSpec>> = HashMap::new();
         let mut tls_policies = HashMap::new();
         for object in inputs.objects {
@@ -63,7 +63,7 @@ impl<'a> Work<'a> {
             now_s: inputs.now_s,
             budget: Budget::default(),
             ports: HashMap::new(),
-            decision: Decision::default(),
+            decision: SiteDecision::default(),
         }
     }
 
@@ -134,7 +134,7 @@ impl<'a> Work<'a> {
         let found = self.objects.key_pair(&key).ok_or_else(|| invalid(format!("the Secret {shown} does not exist")))?;
         let pair = Result::as_ref(&found).map_err(|why| invalid(format!("the Secret {shown} is invalid: {why}")))?;
         if !self.decision.rows.contains_key(&pair.row.0) {
-            let taken = self.budget.take_bytes(&gateway.namespace, pair.row.1.len());
+            let taken = self.budget.take_of_namespace(&gateway.namespace, pair.row.1.len(), 0);
             taken.map_err(|limit| invalid(format!("the Secret {shown} has no room: {limit}")))?;
             self.decision.rows.extend([pair.row.clone()]);
         }

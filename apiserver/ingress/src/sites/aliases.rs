@@ -51,7 +51,8 @@ pub(super) fn site<'a>(work: &mut Work<'a>, ingress: &'a Ingress, name: &str, al
 pub(super) fn draft<'a>(work: &mut Work<'a>, ingress: &'a Ingress, name: &str, alias: &'a Alias) -> Draft<'a> {
     let of_host = ingress.hosts.get(&alias.host).filter(|rules| {
         let pair = rules.secret.as_ref().and_then(|secret| work.objects.key_pair(secret));
-        alias.tls.secret.is_none() && pair.is_some_and(|pair| Result::as_ref(&pair).is_ok_and(|pair| pair.covers(name)))
+        alias.tls.secret.is_none()
+            && pair.is_some_and(|pair| Result::as_ref(&pair).is_ok_and(|pair| pair.leaf.covers(name)))
     });
     Draft { members: vec![(ingress, of_host.unwrap_or(&alias.tls))], ..Draft::default() }
 }

@@ -16,20 +16,32 @@ const PATTERNS: usize = 1_000;
 /// The names of a route's fields, beyond those of its options.
 const FIELD_BYTES: usize = 200;
 
+/// A limit that a route or a certificate would pass.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum ReachedLimit {
+    #[error("the routes of one host may take {} MiB", SITE_BYTES >> 20)]
+    SiteBytes,
+    #[error("a namespace may have {} patterns", PATTERNS)]
+    Patterns,
+    #[error("the routes and certificates of a namespace may take {} MiB", NAMESPACE_BYTES >> 20)]
+    NamespaceBytes,
+}
+
+/// The part of its limits that a namespace has taken.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub struct NamespaceSpending {
+    pub(crate) bytes: usize,
+    pub(crate) patterns: usize,
+    /// How often a limit of the namespace has refused something.
+    pub(crate) refusals: usize,
+}
+
 #[derive(Default)]
 pub(crate) struct Budget<'a> {
-    namespaces: HashMap<&'a str, Spent>,
-    sites: HashMap<String, usize>,
-}
-
-#[derive(Default)]
-struct Spent {
-    bytes: usize,
-    patterns: usize,
-}
-
-fn site_limit() -> String {
-    format!("the routes of one host may take {} MiB", SITE_BYTES >> 20)
+    /// The spending of the other decisions for the same table.
+    pub elsewhere: Option<&'a HashMap<String, NamespaceSpending>>,
+    pub spent: HashMap<String, NamespaceSpending>,
+    pub sites: HashMap<String, usize>,
 }
 
 /// About the bytes of a rule's route, without the users' passwords.
@@ -43,40 +55,43 @@ pub(super) fn route_bytes(ingress: &Ingress, rule: &Rule) -> usize {
     FIELD_BYTES + ingress.route_bytes + backend + 3 * rule.path.identity().1.len()
 }
 
-impl<'a> Budget<'a> {
-    /// Takes all of these bytes for each host and these patterns, or nothing. The error names the limit.
-    pub fn take(&mut self, namespace: &'a str, sites: &[(&str, usize)], patterns: usize) -> Result<(), String> {
+impl Budget<'_> {
+    /// Takes all of these bytes for each host and these patterns, or nothing.
+    pub fn take(&mut self, namespace: &str, sites: &[(&str, usize)], patterns: usize) -> Result<(), ReachedLimit> {
         if sites.iter().any(|(host, bytes)| self.sites.get(*host).unwrap_or(&0) + bytes > SITE_BYTES) {
-            return Err(site_limit());
+            return Err(ReachedLimit::SiteBytes);
         }
-        if self.namespaces.entry(namespace).or_default().patterns + patterns > PATTERNS {
-            return Err(format!("a namespace may have {PATTERNS} patterns"));
-        }
-        self.take_bytes(namespace, sites.iter().map(|(_, bytes)| bytes).sum())?;
-        self.namespaces.entry(namespace).or_default().patterns += patterns;
+        self.take_of_namespace(namespace, sites.iter().map(|(_, bytes)| bytes).sum(), patterns)?;
         for (host, bytes) in sites {
             *self.sites.entry((*host).to_owned()).or_default() += bytes;
         }
         Ok(())
     }
 
-    /// Takes bytes of a site that its namespace has taken already. The error names the limit.
-    pub fn take_of_site(&mut self, site: &str, bytes: usize) -> Result<(), String> {
+    /// Takes bytes of a site that its namespace has taken already.
+    pub fn take_of_site(&mut self, site: &str, bytes: usize) -> Result<(), ReachedLimit> {
         let spent = self.sites.entry(site.to_owned()).or_default();
         if *spent + bytes > SITE_BYTES {
-            return Err(site_limit());
+            return Err(ReachedLimit::SiteBytes);
         }
         *spent += bytes;
         Ok(())
     }
 
-    /// Takes bytes outside of the sites. The error names the limit.
-    pub fn take_bytes(&mut self, namespace: &'a str, bytes: usize) -> Result<(), String> {
-        let spent = self.namespaces.entry(namespace).or_default();
-        if spent.bytes.saturating_add(bytes) > NAMESPACE_BYTES {
-            return Err(format!("the routes and certificates of a namespace may take {} MiB", NAMESPACE_BYTES >> 20));
-        }
-        spent.bytes += bytes;
-        Ok(())
+    /// Takes bytes and patterns outside of the sites.
+    pub fn take_of_namespace(&mut self, namespace: &str, bytes: usize, patterns: usize) -> Result<(), ReachedLimit> {
+        let elsewhere = self.elsewhere.and_then(|all| all.get(namespace)).copied().unwrap_or_default();
+        let spent = self.spent.entry(namespace.to_owned()).or_default();
+        let limit = if elsewhere.patterns + spent.patterns + patterns > PATTERNS {
+            ReachedLimit::Patterns
+        } else if (elsewhere.bytes + spent.bytes).saturating_add(bytes) > NAMESPACE_BYTES {
+            ReachedLimit::NamespaceBytes
+        } else {
+            spent.bytes += bytes;
+            spent.patterns += patterns;
+            return Ok(());
+        };
+        spent.refusals += 1;
+        Err(limit)
     }
 }

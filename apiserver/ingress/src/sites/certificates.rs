@@ -39,15 +39,11 @@ pub(super) fn choose<'a>(work: &mut Work<'a>, host: &str, draft: &Draft<'a>) -> 
     of_cluster(work, host, ingresses.map(|it| it.key.clone()))
 }
 
-/// Whether browsers trust the certificate that [`choose`] has just chosen for this host.
-pub(super) fn is_trusted(work: &Work<'_>, host: &str) -> bool {
-    work.trusted_hosts.contains(host)
-}
-
 /// The name of the certificate for a host without a Secret of its own, if it exists. `owners` get its events.
 pub(super) fn of_cluster(work: &mut Work<'_>, host: &str, owners: impl Iterator<Item = String>) -> Option<String> {
     let owners: Vec<String> = owners.collect();
-    for default in work.default_certificates {
+    let settings = work.settings;
+    for default in &settings.default_certificates {
         if !is_broad(default) {
             if let Some(name) = of_default_secret(work, default, host, &owners) {
                 return Some(name);
@@ -66,7 +62,8 @@ pub(super) fn of_cluster(work: &mut Work<'_>, host: &str, owners: impl Iterator<
 
 /// The name of the certificate for all other hosts: the first default certificate, else a self-signed one.
 pub(super) fn default(work: &mut Work<'_>) -> Option<String> {
-    let defaults = work.default_certificates;
+    let settings = work.settings;
+    let defaults = &settings.default_certificates;
     for wildcard in defaults.iter().filter(|default| is_broad(default)) {
         ask_for(work, wildcard, &[]);
     }
@@ -89,7 +86,7 @@ fn of_default_secret(work: &mut Work<'_>, secret: &str, host: &str, owners: &[St
     let (name, note) = match work.objects.key_pair(secret).as_deref() {
         None => unusable("does not exist"),
         Some(Err(why)) => unusable(&format!("is invalid: {why}")),
-        Some(Ok(pair)) if pair.covers(host) => {
+        Some(Ok(pair)) if pair.leaf.covers(host) => {
             (Some(serve(work, host, pair)), pair.check_validity(work.now_s, &mut work.decision.changes_at_s))
         }
         Some(Ok(_)) => return None,
@@ -103,7 +100,9 @@ fn of_default_secret(work: &mut Work<'_>, secret: &str, host: &str, owners: &[St
 }
 
 fn is_signed(work: &mut Work<'_>, name: &str) -> bool {
-    work.objects.cluster_certificate(name).is_some_and(|it| it.pair.as_ref().is_some_and(|pair| !pair.is_self_signed))
+    work.objects
+        .cluster_certificate(name)
+        .is_some_and(|it| it.pair.as_ref().is_some_and(|pair| !pair.leaf.is_self_signed))
 }
 
 fn ask_for(work: &mut Work<'_>, name: &str, owners: &[String]) {
@@ -123,7 +122,7 @@ fn serve(work: &mut Work<'_>, host: &str, pair: &KeyPair) -> String {
     let (key, json) = pair.row.clone();
     work.decision.rows.insert(key, json);
     if pair.has_known_authority
-        && pair.covers(host)
+        && pair.leaf.covers(host)
         && pair.check_validity(work.now_s, &mut work.decision.changes_at_s).is_none()
     {
         work.trusted_hosts.insert(host.to_owned());
@@ -140,15 +139,16 @@ fn use_secret<'a>(work: &mut Work<'a>, ingress: &'a Ingress, host: &str, secret:
     };
     let found = work.objects.key_pair(secret).ok_or_else(|| unusable("CertificateMissing", "does not exist"))?;
     let pair = Result::as_ref(&found).map_err(|why| unusable("InvalidCertificate", &format!("is invalid: {why}")))?;
-    if !work.decision.rows.contains_key(&pair.row.0) {
-        let taken = work.budget.take_bytes(&ingress.namespace, pair.row.1.len());
+    if !work.counted_secrets.contains(secret) {
+        let taken = work.budget.take_of_namespace(&ingress.namespace, pair.row.1.len(), 0);
         taken.map_err(|limit| unusable("LimitReached", &format!("has no room: {limit}")))?;
+        work.counted_secrets.insert(secret.to_owned());
     }
     serve(work, host, pair);
     if let Some(note) = pair.check_validity(work.now_s, &mut work.decision.changes_at_s) {
         work.note(ingress, note.at_host(host));
     }
-    if !host.is_empty() && !pair.covers(host) {
+    if !host.is_empty() && !pair.leaf.covers(host) {
         let note =
             pair.refused("CertificateForOtherHost", &format!("lacks {host} among its subject alternative names"));
         work.note(ingress, note.at_host(host));

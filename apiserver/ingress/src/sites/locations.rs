@@ -19,7 +19,8 @@ use minipod_api_types::PathType;
 use minipod_routing::route::PathMatch;
 
 use super::{
-    budget, guards,
+    budget::{self, ReachedLimit},
+    guards,
     work::{Candidate, Draft, Placed, Work},
 };
 use crate::{
@@ -66,8 +67,8 @@ fn is_text_prefix(path: &Path) -> bool {
     matches!(&path.test, PathMatch::Pattern(text) if text.starts_with("(?-i)"))
 }
 
-/// Fills `draft.placed`. The error names a limit.
-pub(super) fn place<'a>(work: &mut Work<'a>, host: &str, draft: &mut Draft<'a>) -> Result<(), String> {
+/// Fills `draft.placed`.
+pub(super) fn place<'a>(work: &mut Work<'a>, host: &str, draft: &mut Draft<'a>) -> Result<(), ReachedLimit> {
     let Some(&(oldest, _)) = draft.members.first() else { return Ok(()) };
     let mut all = locations(&draft.candidates);
     let differs =

@@ -14,7 +14,7 @@ use crate::{
 };
 
 pub(super) fn is_granted(work: &mut Work<'_>, server: &BackendRef, namespace: &str) -> bool {
-    work.login_servers.contains(&server.service)
+    work.settings.login_servers.contains(&server.service)
         || work
             .objects
             .service(&server.service)
@@ -60,7 +60,7 @@ pub(super) fn is_guest(work: &mut Work<'_>, guest: &Ingress, rules: &HostRules, 
         match external.filter(|_| !owner.options.is_stored).map(|external| &external.server) {
             Some(AuthServer::Service(it)) => it.service == server.service && is_granted(work, server, &owner.namespace),
             // The owner has named no Service, so any namespace could offer its own.
-            Some(AuthServer::SameHost) => work.login_servers.contains(&server.service),
+            Some(AuthServer::SameHost) => work.settings.login_servers.contains(&server.service),
             Some(AuthServer::Host(_)) | None => false,
         }
     })

@@ -25,17 +25,20 @@ mod routes;
 mod shared;
 mod work;
 
-pub(crate) use budget::Budget;
+use std::collections::HashMap;
+
+pub use budget::NamespaceSpending;
+pub(crate) use budget::{Budget, ReachedLimit};
 use minipod_routing::{
     matching::site_for,
     table::{self, Row, Site},
 };
 pub use shared::SharedHost;
 use work::{Candidate, Draft, Drafts, Work};
-pub use work::{Decision, Objects, UsedBackend};
+pub use work::{ReferencedObjects, SiteDecision, UsedBackend};
 
 use crate::{
-    hosts::{Plan, Records},
+    hosts::{HostPlan, HostRecords},
     ingress::{HostRules, Ingress, keep_most_important},
     key_pair::{EncodedRow, encode},
     note::{Note, Stage},
@@ -49,8 +52,8 @@ pub const HOST_PENDING: &str = "HostPending";
 /// One year. It lacks `includeSubDomains`, because other machines may serve the names below a host.
 const HSTS: &str = "max-age=31536000";
 
-/// All that a decision depends on, beside the [`Objects`].
-pub struct Inputs<'a> {
+/// All that a decision depends on, beside the [`ReferencedObjects`].
+pub struct SiteInputs<'a> {
     /// The Ingresses of the gateway's classes, the [oldest first](Ingress::sort).
     pub ingresses: &'a [&'a Ingress],
     /// The [Ingresses whose class does not exist](Ingress::into_orphan).
@@ -58,33 +61,28 @@ pub struct Inputs<'a> {
     /// The hosts that Gateways want.
     pub shared_hosts: &'a [SharedHost],
     /// The records in the store. The gateway serves no host without one.
-    pub records: &'a Records,
+    pub records: &'a HostRecords,
     /// The plan for these Ingresses. It has the reasons why they lack records.
-    pub plan: &'a Plan<'a>,
+    pub plan: &'a HostPlan,
     /// The administrator's settings.
     pub settings: &'a Settings,
-    /// Whether the cluster has [`crate::settings::HSTS_BY_DEFAULT`].
-    pub has_hsts_default: bool,
+    /// The part of its limits that each namespace has taken for other Ingresses than these.
+    pub spent_elsewhere: &'a HashMap<String, NamespaceSpending>,
     /// The time, in seconds since 1970.
     pub now_s: i64,
 }
 
-/// Adds the rows and the notes to `decision`, which has those of the Gateways.
-pub fn decide<'a>(inputs: &Inputs<'a>, objects: &'a mut dyn Objects, mut decision: Decision) -> Decision {
+/// Adds the sites and the notes of the Ingresses and of the shared hosts to `decision`.
+///
+/// The [table](crate::table) calls this for a few Ingresses at a time. So a rule by which one Ingress affects another
+/// needs a `Tie` in `table/groups.rs`.
+pub fn decide<'a>(
+    inputs: &SiteInputs<'a>,
+    objects: &'a mut dyn ReferencedObjects,
+    mut decision: SiteDecision,
+) -> SiteDecision {
     decision.notes.extend(inputs.ingresses.iter().map(|ingress| (ingress.key.clone(), ingress.notes.clone())));
-    let has_gateways = decision.rows.keys().any(|key| key.starts_with(table::PORT_PREFIX));
-    if !has_gateways {
-        (decision.rows, decision.backends) = Default::default();
-    }
-    let mut work = Work {
-        objects,
-        now_s: inputs.now_s,
-        budget: Budget::default(),
-        login_servers: &inputs.settings.login_servers,
-        default_certificates: &inputs.settings.default_certificates,
-        trusted_hosts: Default::default(),
-        decision,
-    };
+    let mut work = Work::new(inputs, objects, decision);
     let mut drafts = Drafts::new();
     for ingress in inputs.ingresses {
         add_ingress(&mut work, inputs, ingress, &mut drafts);
@@ -99,28 +97,44 @@ pub fn decide<'a>(inputs: &Inputs<'a>, objects: &'a mut dyn Objects, mut decisio
         place(&mut work, host, draft);
     }
     let mut aliases = Drafts::new();
-    let mut rows: Vec<_> =
-        drafts.keys().flat_map(|host| rows_of(&mut work, inputs, host, &drafts, &mut aliases)).collect();
-    drafts.extend(aliases);
-    if !rows.is_empty() || has_gateways {
-        let default_certificate = certificates::default(&mut work);
-        let trusted_proxies = inputs.settings.trusted_proxies.clone();
-        rows.push(encode(&Row::Settings(table::Settings {
-            trusted_proxies,
-            default_certificate,
-            proxy_protocol: inputs.settings.proxy_protocol.clone(),
-            access_log: inputs.settings.access_log,
-            ..table::Settings::default()
-        })));
-        rows.extend(reserved_hosts(inputs.records, &drafts).map(|site| encode(&Row::Site(site))));
+    for host in drafts.keys() {
+        let rows = rows_of(&mut work, inputs, host, &drafts, &mut aliases);
+        work.decision.rows.extend(rows);
     }
-    let mut decision = work.decision;
-    decision.rows.extend(rows);
-    decision.notes.values_mut().for_each(keep_most_important);
-    decision
+    work.decision.notes.values_mut().for_each(keep_most_important);
+    SiteDecision { spent: work.budget.spent, ..work.decision }
 }
 
-fn add_ingress<'a>(work: &mut Work<'a>, inputs: &Inputs<'a>, ingress: &'a Ingress, drafts: &mut Drafts<'a>) {
+/// Adds the rows that a table with any route needs: the settings, the default certificate, and the reserved hosts.
+/// `has_site` says whether a host has a site at the nodes' ports.
+pub fn decide_common<'a>(
+    inputs: &SiteInputs<'a>,
+    objects: &'a mut dyn ReferencedObjects,
+    has_site: &dyn Fn(&str) -> bool,
+    decision: SiteDecision,
+) -> SiteDecision {
+    let mut work = Work::new(inputs, objects, decision);
+    let SiteInputs { settings, records, .. } = inputs;
+    let row = Row::Settings(table::Settings {
+        trusted_proxies: settings.trusted_proxies.clone(),
+        default_certificate: certificates::default(&mut work),
+        proxy_protocol: settings.proxy_protocol.clone(),
+        foreign_addresses: settings.foreign_addresses.clone(),
+        service_ports: Some(table::SERVICE_PORTS),
+        access_log: settings.access_log,
+    });
+    work.decision.rows.extend([encode(&row)]);
+    // An unused host gets a site without routes if its requests would otherwise reach another namespace.
+    let namespace_of = |host: &str| records.owner(host).filter(|_| has_site(host));
+    for (host, namespace) in records.owners() {
+        if is_host(host) && site_for(host, namespace_of).is_some_and(|other| other != namespace) {
+            work.decision.rows.extend([encode(&Row::Site(Site { host: host.to_owned(), ..Site::default() }))]);
+        }
+    }
+    work.decision
+}
+
+fn add_ingress<'a>(work: &mut Work<'a>, inputs: &SiteInputs<'a>, ingress: &'a Ingress, drafts: &mut Drafts<'a>) {
     let hosts = ingress.hosts.iter().filter(|(host, _)| inputs.records.owner(host) == Some(&ingress.namespace));
     let hosts: Vec<(&str, &HostRules)> = hosts.map(|(host, rules)| (host.as_str(), rules)).collect();
     let passwords = guards::object_bytes(work, ingress);
@@ -158,12 +172,12 @@ fn add_ingress<'a>(work: &mut Work<'a>, inputs: &Inputs<'a>, ingress: &'a Ingres
     }
 }
 
-fn lacking_host(plan: &Plan<'_>, ingress: &Ingress, host: &str, rules: &HostRules) -> Note {
-    let (reason, message) = match plan.refusals.get(&(ingress.namespace.as_str(), host)) {
+fn lacking_host(plan: &HostPlan, ingress: &Ingress, host: &str, rules: &HostRules) -> Note {
+    let (reason, message) = match plan.refusal(&ingress.namespace, host) {
         _ if ingress.options.canary.is_some() => {
             (routes::CANARY_UNUSED, format!("the canary needs another Ingress for {}", describe_host(host)))
         }
-        Some(refusal) => refusal.explain(&ingress.namespace, host),
+        Some(refusal) => refusal,
         None => (HOST_PENDING, format!("the API server has not stored the record for {} yet", describe_host(host))),
     };
     // The default backend of an Ingress with rules still works for the hosts of these rules.
@@ -203,14 +217,16 @@ fn place<'a>(work: &mut Work<'a>, host: &str, draft: &mut Draft<'a>) {
 }
 
 /// The row of a site, with its certificate and HSTS.
-fn with_tls<'a>(work: &mut Work<'a>, inputs: &Inputs<'a>, draft: &Draft<'a>, mut site: Site) -> EncodedRow {
+fn with_tls<'a>(work: &mut Work<'a>, inputs: &SiteInputs<'a>, draft: &Draft<'a>, mut site: Site) -> EncodedRow {
     if site.passthrough.is_none() {
         site.certificate = certificates::choose(work, &site.host, draft);
         let wants_https = draft.members.iter().any(|(it, rules)| rules.has_tls || it.options.redirects_all_hosts);
         site.hsts = match &inputs.settings.hsts {
             _ if !wants_https => None,
             Hsts::Always(value) => Some(value.clone()),
-            Hsts::Unset if inputs.has_hsts_default && certificates::is_trusted(work, &site.host) => Some(HSTS.into()),
+            Hsts::Unset if inputs.settings.has_hsts_default && work.trusted_hosts.contains(&site.host) => {
+                Some(HSTS.into())
+            }
             Hsts::Unset | Hsts::Off => None,
         };
     }
@@ -220,7 +236,7 @@ fn with_tls<'a>(work: &mut Work<'a>, inputs: &Inputs<'a>, draft: &Draft<'a>, mut
 /// The rows of a host and of its aliases. A host with rules of its own is no alias.
 fn rows_of<'a>(
     work: &mut Work<'a>,
-    inputs: &Inputs<'a>,
+    inputs: &SiteInputs<'a>,
     host: &str,
     drafts: &Drafts<'a>,
     aliases: &mut Drafts<'a>,
@@ -251,7 +267,12 @@ fn rows_of<'a>(
 }
 
 /// Notes the hosts that an Ingress does not get, unless it is their login server.
-fn add_to_foreign_hosts<'a>(work: &mut Work<'a>, inputs: &Inputs<'a>, ingress: &'a Ingress, drafts: &mut Drafts<'a>) {
+fn add_to_foreign_hosts<'a>(
+    work: &mut Work<'a>,
+    inputs: &SiteInputs<'a>,
+    ingress: &'a Ingress,
+    drafts: &mut Drafts<'a>,
+) {
     for (host, rules) in ingress.hosts.iter().filter(|(host, _)| inputs.records.owner(host) != Some(&ingress.namespace))
     {
         if let Some(draft) = drafts.get_mut(host.as_str()).filter(|draft| login::is_guest(work, ingress, rules, draft))
@@ -265,16 +286,4 @@ fn add_to_foreign_hosts<'a>(work: &mut Work<'a>, inputs: &Inputs<'a>, ingress: &
             work.note(ingress, lacking_host(inputs.plan, ingress, host, rules));
         }
     }
-}
-
-/// A site without routes for each unused host whose requests would otherwise reach another namespace.
-fn reserved_hosts<'a>(records: &'a Records, drafts: &'a Drafts<'a>) -> impl Iterator<Item = Site> {
-    let namespace_of = |host: &str| {
-        let draft = drafts.get(host).filter(|draft| draft.has_site());
-        draft.and_then(|_| records.owner(host))
-    };
-    let is_exposed = move |(host, namespace): &(&str, &str)| {
-        is_host(host) && site_for(host, namespace_of).is_some_and(|other| other != *namespace)
-    };
-    records.owners().filter(is_exposed).map(|(host, _)| Site { host: host.to_owned(), ..Site::default() })
 }

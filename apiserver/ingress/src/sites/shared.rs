@@ -6,7 +6,7 @@ use std::collections::HashSet;
 use minipod_routing::{gateway_api::Source, table::Site};
 
 use super::{
-    HOST_PENDING, Inputs, certificates,
+    HOST_PENDING, SiteInputs, certificates,
     work::{Draft, Drafts, Work},
 };
 use crate::{
@@ -15,7 +15,7 @@ use crate::{
 };
 
 /// A host that a route of a shared Gateway needs at the nodes' ports.
-#[derive(Debug)]
+#[derive(Debug, PartialEq)]
 pub struct SharedHost {
     pub(crate) gateway: Source,
     /// The source of the route.
@@ -26,7 +26,7 @@ pub struct SharedHost {
 }
 
 /// Gives the Gateways their hosts. Call it after all Ingresses have theirs.
-pub(super) fn add<'a>(work: &mut Work<'a>, inputs: &Inputs<'a>, drafts: &mut Drafts<'a>) {
+pub(super) fn add<'a>(work: &mut Work<'a>, inputs: &SiteInputs<'a>, drafts: &mut Drafts<'a>) {
     let served = inputs.ingresses.iter().filter(|it| work.decision.served.contains(&it.key));
     let aliases: HashSet<(&str, &str)> =
         served.flat_map(|it| it.aliases.keys().map(|name| (it.namespace.as_str(), name.as_str()))).collect();
@@ -48,11 +48,7 @@ pub(super) fn add<'a>(work: &mut Work<'a>, inputs: &Inputs<'a>, drafts: &mut Dra
             ("HostTaken", format!("an Ingress or another Gateway of its namespace has {}", describe_host(host)))
         } else {
             let pending = || (HOST_PENDING, format!("the record for {} is not stored yet", describe_host(host)));
-            inputs
-                .plan
-                .refusals
-                .get(&(namespace, host))
-                .map_or_else(pending, |refusal| refusal.explain(namespace, host))
+            inputs.plan.refusal(namespace, host).unwrap_or_else(pending)
         };
         let message = format!("the nodes' ports do not lead to the Gateway {}: {cause}", wish.gateway.key());
         let note = Note::fatal(Stage::Listener, reason, message).at_host(host);

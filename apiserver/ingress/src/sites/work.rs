@@ -2,13 +2,17 @@
 
 use std::{
     borrow::Cow,
-    collections::{BTreeMap, BTreeSet},
+    collections::{BTreeMap, BTreeSet, HashMap},
     sync::Arc,
 };
 
 use bytes::Bytes;
 
-use super::{budget::Budget, shared::SharedHost};
+use super::{
+    SiteInputs,
+    budget::{Budget, NamespaceSpending},
+    shared::SharedHost,
+};
 use crate::{
     endpoints::BackendRef,
     ingress::{HostRules, Ingress, Rule},
@@ -17,11 +21,12 @@ use crate::{
     objects::BackendService,
     passwords::{Passwords, SecretType},
     paths::Path,
+    settings::Settings,
 };
 
 /// The objects that Ingresses refer to. A key is `NAMESPACE/NAME`. Each method returns `None` for a missing object.
 /// The caller can keep each answer until its object changes.
-pub trait Objects {
+pub trait ReferencedObjects {
     /// A Service.
     fn service(&mut self, key: &str) -> Option<Arc<BackendService>>;
     /// The data of a ConfigMap.
@@ -36,7 +41,7 @@ pub trait Objects {
 
 /// All that the Ingresses and Gateways lead to, without the endpoints.
 #[derive(Default)]
-pub struct Decision {
+pub struct SiteDecision {
     /// The JSON of each row by its key, without the rows of backends. Empty without routes.
     pub rows: BTreeMap<Arc<str>, Bytes>,
     /// The backends that the rows name, by name.
@@ -49,9 +54,11 @@ pub struct Decision {
     pub uncertified_hosts: BTreeMap<String, BTreeSet<String>>,
     /// The time at which a certificate begins or ends next, in seconds since 1970.
     pub changes_at_s: Option<i64>,
+    /// The part of its limits that each namespace has taken for these Ingresses.
+    pub spent: HashMap<String, NamespaceSpending>,
 }
 
-impl Decision {
+impl SiteDecision {
     /// Notes that the routes of `source` need a backend.
     pub(crate) fn use_backend(&mut self, source: &str, backend: &BackendRef) {
         let unused = || UsedBackend { backend: backend.clone(), sources: Vec::new() };
@@ -130,19 +137,32 @@ impl Draft<'_> {
 pub(super) type Drafts<'a> = BTreeMap<&'a str, Draft<'a>>;
 
 pub(super) struct Work<'a> {
-    pub objects: &'a mut dyn Objects,
+    pub objects: &'a mut dyn ReferencedObjects,
     pub now_s: i64,
     pub budget: Budget<'a>,
-    /// The setting `login-servers`.
-    pub login_servers: &'a BTreeSet<String>,
-    /// The setting `default-certificate`.
-    pub default_certificates: &'a [String],
+    pub settings: &'a Settings,
+    /// The Secrets whose certificates the budget has counted.
+    pub counted_secrets: BTreeSet<String>,
     /// The hosts whose last chosen certificate is one that browsers trust.
     pub trusted_hosts: BTreeSet<String>,
-    pub decision: Decision,
+    pub decision: SiteDecision,
 }
 
-impl Work<'_> {
+impl<'a> Work<'a> {
+    pub fn new(inputs: &SiteInputs<'a>, objects: &'a mut dyn ReferencedObjects, decision: SiteDecision) -> Work<'a> {
+        let budget = Budget { elsewhere: Some(inputs.spent_elsewhere), ..Budget::default() };
+        let (counted_secrets, trusted_hosts) = Default::default();
+        Work {
+            objects,
+            now_s: inputs.now_s,
+            budget,
+            settings: inputs.settings,
+            counted_secrets,
+            trusted_hosts,
+            decision,
+        }
+    }
+
     pub fn note(&mut self, ingress: &Ingress, note: Note) {
         if let Some(notes) = self.decision.notes.get_mut(&ingress.key) {
             notes.push(note);

@@ -1,19 +1,20 @@
-//! The objects of the Gateway API, and the writes that they need. A spec is read again only when it changes.
+//! The objects of the Gateway API, and the writes that they need.
 
 use std::{collections::BTreeMap, sync::Arc};
 
 use minipod_api_types::EndpointSlice;
 use minipod_apiserver_cache::{Cache, entry::CachedObject};
-use minipod_apiserver_ingress::objects::content;
 use minipod_apiserver_ingress::{
     gateway_api::{
-        self, ApiObject, Inputs, Outcome,
+        ApiObject, GatewayApiOutcome,
         inner_ports::InnerPorts,
-        service::{self, Balancer, Cluster, NodeGateway},
-        status::Status,
+        service::{self, Balancer, Cluster, key_for},
+        status::GatewayApiStatus,
     },
-    settings::Settings,
-    sites::{Decision, Objects},
+    objects::data_of,
+    own_service,
+    sites::ReferencedObjects,
+    table::TableBuilder,
 };
 use minipod_decisions::exposure;
 use minipod_proto::{
@@ -24,13 +25,16 @@ use minipod_routing::{
     CONTROLLER, NAMESPACE, PORTS,
     gateway_api::{ApiKind, Source},
 };
+use serde_json::json;
 
-use super::{api_writes::ApiWrite, records::data_of, writer::MANAGER};
+use super::{
+    nodes::Nodes,
+    writes::{GatewayWrite, MANAGER},
+};
 
 struct Known {
     entry: Arc<CachedObject>,
     object: ApiObject,
-    status: Status,
 }
 
 #[derive(Default)]
@@ -39,7 +43,7 @@ pub(super) struct GatewayApi {
     /// The stored inner ports, and the metadata of their ConfigMap.
     inner_ports: InnerPorts,
     inner_ports_meta: Option<ObjectMeta>,
-    pub outcome: Outcome,
+    pub outcome: GatewayApiOutcome,
 }
 
 impl GatewayApi {
@@ -47,14 +51,16 @@ impl GatewayApi {
     pub fn set(&mut self, source: Source, entry: Option<Arc<CachedObject>>) -> bool {
         let old = self.all.remove(&source).map(|old| old.object);
         let Some(entry) = entry else { return old.is_some() };
-        let stored = entry.object.peek();
-        let meta = stored.meta();
-        let same = old.filter(|old| old.uid == meta.uid && old.generation == meta.generation);
-        let has_changed = same.is_none();
-        let object = same.unwrap_or_else(|| ApiObject::read(source.kind, meta, content(&stored)));
-        let status = Status::read(content(&stored));
-        drop(stored);
-        self.all.insert(source, Known { entry, object, status });
+        let new = ApiObject::of(source.kind, &entry.object.peek());
+        // The old spec has the result of the check of its patterns, which is slow.
+        let (object, has_changed) = match old.filter(|old| old.uid == new.uid && old.generation == new.generation) {
+            Some(mut old) => {
+                old.status = new.status;
+                (old, false)
+            }
+            None => (new, true),
+        };
+        self.all.insert(source, Known { entry, object });
         has_changed
     }
 
@@ -89,47 +95,45 @@ impl GatewayApi {
         self.all.get(source).map(|known| &*known.entry)
     }
 
-    /// Decides again, and returns the Gateways' part of the table.
-    pub fn decide(&mut self, cache: &Cache, lookups: &mut dyn Objects, settings: &Settings, now_s: i64) -> Decision {
+    /// Decides again.
+    pub fn decide(
+        &mut self,
+        cache: &Cache,
+        builder: &mut TableBuilder,
+        source: &mut dyn ReferencedObjects,
+        now_s: i64,
+    ) {
         let mut objects: Vec<&ApiObject> = self.all.values().map(|known| &known.object).collect();
         ApiObject::sort(&mut objects);
-        let labels_of =
-            |name: &str| cache.get(Kind::Namespace, name).map(|it| it.object.meta().labels.clone()).unwrap_or_default();
-        let (outcome, mut decision) =
-            gateway_api::decide(&Inputs { objects: &objects, labels_of: &labels_of, settings, now_s }, lookups);
-        decision.rows.extend(outcome.port_rows(&self.inner_ports));
-        self.outcome = outcome;
-        decision
+        let labels_of = |name: &str| {
+            cache.get(Kind::Namespace, name).map(|namespace| namespace.object.meta().labels.clone()).unwrap_or_default()
+        };
+        self.outcome = builder.decide_gateways(&objects, &labels_of, &self.inner_ports, source, now_s);
     }
 
-    /// The writes that the last decision needs. [`Cluster`] explains `gateways` and `shared_addresses`.
-    pub fn writes(
-        &self,
-        cache: &Cache,
-        gateways: &[NodeGateway<'_>],
-        shared_addresses: &[&str],
-        now: &str,
-    ) -> Vec<ApiWrite> {
+    /// The writes that the last decision and the gateway's own Service need. [`Cluster`] explains `shared_addresses`.
+    pub fn writes(&self, cache: &Cache, nodes: &Nodes, shared_addresses: &[&str], now: &str) -> Vec<GatewayWrite> {
+        let gateways = &nodes.gateways();
         let cluster = Cluster { inner_ports: &self.inner_ports, balancer: balancer(cache), gateways, shared_addresses };
-        let mut writes = Vec::from_iter(self.new_inner_ports(cache));
+        let mut writes = Vec::from_iter(self.new_inner_ports(cache).into_iter().chain(own_service_write(cache, nodes)));
         for known in self.all.values() {
             let status = match known.object.source.kind {
                 ApiKind::Gateway => self.plan_gateway(known, cache, &cluster, now, &mut writes),
-                _ => Some(known.status.next(&known.object, &self.outcome, now)),
+                _ => Some(known.object.status.next(&known.object, &self.outcome, now)),
             };
-            if let Some(status) = status.filter(|status| *status != known.status) {
-                writes.push(ApiWrite::Status(Arc::clone(&known.entry), Box::new(status)));
+            if let Some(status) = status.filter(|status| *status != known.object.status) {
+                writes.push(GatewayWrite::Status(Arc::clone(&known.entry), json!(status).into()));
             }
         }
         writes
     }
 
-    fn new_inner_ports(&self, cache: &Cache) -> Option<ApiWrite> {
+    fn new_inner_ports(&self, cache: &Cache) -> Option<GatewayWrite> {
         let next = if self.inner_ports_meta.is_some() {
             Some(self.inner_ports.next(&self.outcome)).filter(|next| *next != self.inner_ports)?
         } else {
             let slices =
-                self.outcome.gateways.keys().filter_map(|it| cache.get(Kind::EndpointSlice, &key_of_parts(it)));
+                self.outcome.gateways.keys().filter_map(|gateway| cache.get(Kind::EndpointSlice, &key_for(gateway)));
             let ports = slices.flat_map(|slice| EndpointSlice::of(&slice.object).ports);
             let start = InnerPorts::after(ports.filter_map(|port| port.port().try_into().ok()));
             Some(start.next(&self.outcome)).filter(|next| !next.is_empty())?
@@ -137,7 +141,7 @@ impl GatewayApi {
         let new_meta =
             || ObjectMeta { namespace: NAMESPACE.to_owned(), name: PORTS.to_owned(), ..ObjectMeta::default() };
         let metadata = Some(self.inner_ports_meta.clone().unwrap_or_else(new_meta));
-        Some(ApiWrite::Own(
+        Some(GatewayWrite::Own(
             Kind::ConfigMap,
             Box::new(ConfigMap { metadata, data: next.to_data(), ..ConfigMap::default() }.into()),
         ))
@@ -150,11 +154,11 @@ impl GatewayApi {
         cache: &Cache,
         cluster: &Cluster<'_>,
         now: &str,
-        writes: &mut Vec<ApiWrite>,
-    ) -> Option<Status> {
-        let Known { entry, object, status } = known;
-        let meta = entry.object.meta();
-        let key = key_of_parts(&object.source);
+        writes: &mut Vec<GatewayWrite>,
+    ) -> Option<GatewayApiStatus> {
+        let Known { entry, object } = known;
+        let (meta, status) = (entry.object.meta(), &object.status);
+        let key = key_for(&object.source);
         let kinds = [Kind::Service, Kind::EndpointSlice];
         let parts = kinds.map(|kind| cache.get(kind, &key));
         // The garbage collector handles the parts of a Gateway that is being deleted.
@@ -163,11 +167,14 @@ impl GatewayApi {
         }
         let gateway = self.outcome.gateways.get(&object.source);
         if let Some(gateway) = gateway.filter(|gateway| gateway.is_accepted()) {
-            let [service, slice] = parts.each_ref().map(|part| part.as_ref().and_then(|it| it.object.as_document()));
+            let [service, slice] = parts.each_ref().map(|part| part.as_ref()?.object.as_document());
             let plan = gateway.plan(cluster, service, slice);
             for (kind, part) in kinds.into_iter().zip([plan.service, plan.slice]) {
-                let write =
-                    |part| ApiWrite::Part { kind, object: Box::new(Object::from(part)), gateway: Arc::clone(entry) };
+                let write = |part| GatewayWrite::Part {
+                    kind,
+                    object: Box::new(Object::from(part)),
+                    gateway: Arc::clone(entry),
+                };
                 writes.extend(part.map(write));
             }
             return Some(status.next_of_gateway(object, gateway, plan.addresses, now));
@@ -177,7 +184,7 @@ impl GatewayApi {
         let [service, slice] = parts;
         let needless = service.filter(|_| !is_orphan).into_iter().chain(slice);
         let own = needless.filter(|part| service::belongs_to(part.object.meta(), &object.uid));
-        writes.extend(own.map(|part| ApiWrite::Delete { part, gateway: Arc::clone(entry) }));
+        writes.extend(own.map(|part| GatewayWrite::Delete { part, gateway: Arc::clone(entry) }));
         match gateway {
             Some(gateway) => Some(status.next_of_gateway(object, gateway, Ok(Vec::new()), now)),
             None => {
@@ -187,9 +194,13 @@ impl GatewayApi {
     }
 }
 
-/// The key of a Gateway's Service and EndpointSlice.
-fn key_of_parts(gateway: &Source) -> String {
-    format!("{}/{}", gateway.namespace, service::name_for(&gateway.name))
+/// The write that the gateway's own Service needs next.
+fn own_service_write(cache: &Cache, nodes: &Nodes) -> Option<GatewayWrite> {
+    let key = format!("{NAMESPACE}/{}", own_service::NAME);
+    let stored = [Kind::Service, Kind::EndpointSlice].map(|kind| cache.get(kind, &key));
+    let [service, slice] = stored.each_ref().map(|entry| entry.as_ref()?.object.as_document());
+    let next = own_service::next_write(service, slice, &nodes.gateways_for_service())?;
+    Some(GatewayWrite::Own(next.kind_of()?, Box::new(next.into())))
 }
 
 fn balancer(cache: &Cache) -> Balancer {

@@ -1,8 +1,9 @@
 //! Records the new notes as events. Equal events of several API servers are counted in one object.
 
+use std::collections::BTreeSet;
+
 use minipod_apiserver_cache::entry::CachedObject;
 use minipod_apiserver_ingress::{endpoints::NO_ENDPOINTS, note::Note, sites::HOST_PENDING};
-use minipod_apiserver_nodes::gateway::GatewayTable;
 use minipod_apiserver_write::events::Recorder;
 use minipod_proto::{Kind, v1::ObjectMeta};
 
@@ -11,24 +12,12 @@ const EVENTS: usize = 10;
 /// Every new Ingress has these notes for a moment.
 const PASSING: [&str; 2] = [NO_ENDPOINTS, HOST_PENDING];
 
-/// Records the notes of `new` that `old` lacks. `find` returns the object for a key of the notes.
-pub(super) fn of_notes<'a>(
-    recorder: &Recorder,
-    find: impl Fn(&str) -> Option<&'a CachedObject>,
-    old: Option<&GatewayTable>,
-    new: &GatewayTable,
-) {
-    for (key, notes) in new.notes.iter().filter(|(_, notes)| !notes.is_empty()) {
-        let known = old.and_then(|old| old.notes.get(key)).map_or(&[][..], Vec::as_slice);
-        let is_news = |note: &&Note| !PASSING.contains(&note.reason) && known.binary_search(note).is_err();
-        let mut news: Vec<_> =
-            notes.iter().filter(is_news).map(|note| (!note.is_fatal, note.reason, &note.message)).collect();
-        news.sort_unstable();
-        news.dedup();
-        let Some(entry) = find(key) else { continue };
-        for (_, reason, message) in news.into_iter().take(EVENTS) {
-            recorder.of_object(&entry.object, ("Warning", reason, message.clone()));
-        }
+/// Records the new notes of an object.
+pub(super) fn of_notes(recorder: &Recorder, entry: &CachedObject, notes: &[Note]) {
+    let lasting = notes.iter().filter(|note| !PASSING.contains(&note.reason));
+    let events: BTreeSet<_> = lasting.map(|note| (!note.is_fatal, note.reason, &note.message)).collect();
+    for (_, reason, message) in events.into_iter().take(EVENTS) {
+        recorder.of_object(&entry.object, ("Warning", reason, message.clone()));
     }
 }
 

@@ -1,121 +1,138 @@
-//! The Ingresses and their classes. An Ingress is read again only when its spec or its annotations change.
+//! The Ingresses and their classes. An Ingress is read again only when its spec, its annotations or the classes change.
 
 use std::{
-    collections::{BTreeMap, HashSet},
+    collections::{BTreeMap, BTreeSet},
     sync::Arc,
 };
 
+use minipod_api_types::{ParsedContent, dormant};
 use minipod_apiserver_cache::{Cache, entry::CachedObject};
 use minipod_apiserver_ingress::{
-    annotations::WRITTEN,
     ingress::{self, Ingress},
+    ports::GatewayPorts,
     settings::HSTS_BY_DEFAULT,
+    table::TableBuilder,
 };
 use minipod_proto::{Kind, v1::Object};
 use minipod_routing::class::Classes;
 
-use super::status::IngressStatusRecord;
+use super::{
+    status::{AddressList, IngressStatusRecord},
+    writes::GatewayWrite,
+};
 
 /// An Ingress of any class.
-pub(super) struct Known {
-    pub entry: Arc<CachedObject>,
-    pub class: Option<String>,
-    /// Set while the gateway serves its class.
-    pub ours: Option<Ingress>,
-    /// Set while its class does not exist, unless an earlier release has stored it.
-    pub orphan: Option<Ingress>,
-    pub listed: IngressStatusRecord,
-}
-
-impl Known {
-    fn shapes_routes(&self) -> bool {
-        self.ours.is_some() || self.orphan.is_some()
-    }
+struct KnownIngress {
+    entry: Arc<CachedObject>,
+    class: Option<String>,
+    status: IngressStatusRecord,
 }
 
 #[derive(Default)]
 pub(super) struct Ingresses {
-    pub all: BTreeMap<String, Known>,
-    pub classes: Classes,
+    all: BTreeMap<String, KnownIngress>,
+    classes: Classes,
+    /// The names of all classes, also of those of other controllers.
+    class_names: BTreeSet<String>,
     pub has_hsts_default: bool,
-    /// Whether an Ingress of the gateway has changed, come or gone since the last [`Ingresses::settle`].
-    has_changed: bool,
+    /// The list for the status of each internal class. The key `None` has that of the public classes.
+    lists: BTreeMap<Option<String>, AddressList>,
+    /// The keys of the Ingresses whose status may be wrong.
+    unchecked: BTreeSet<String>,
 }
 
 impl Ingresses {
+    pub fn entry(&self, key: &str) -> Option<&CachedObject> {
+        self.all.get(key).map(|known| &*known.entry)
+    }
+
     /// Follows the present state of an Ingress.
-    pub fn set(&mut self, key: &str, entry: Option<Arc<CachedObject>>) {
+    pub fn set(&mut self, key: &str, entry: Option<Arc<CachedObject>>, builder: &mut TableBuilder) {
+        self.read(key, entry, false, builder);
+    }
+
+    fn read(&mut self, key: &str, entry: Option<Arc<CachedObject>>, has_new_classes: bool, builder: &mut TableBuilder) {
         let old = self.all.remove(key);
-        let Some(entry) = entry else {
-            self.has_changed |= old.is_some_and(|old| old.shapes_routes());
-            return;
-        };
-        let old = match old {
-            Some(old) if old.entry.outline.uid != entry.outline.uid => {
-                self.has_changed |= old.shapes_routes();
-                None
-            }
-            old => old,
-        };
+        let Some(entry) = entry else { return builder.set_ingress(key, None) };
+        let old = old.filter(|old| old.entry.outline.uid == entry.outline.uid);
         // Not `entry.typed()`: the entry stays in `all`, and would keep the parsed content in memory.
-        let content = minipod_api_types::Ingress::of(&entry.object);
-        let listed = IngressStatusRecord::read(&entry, &content, old.as_ref().map(|old| &old.listed));
-        let known = match old {
-            Some(old) if has_same_meaning(&old.entry.object, &entry.object) => Known { entry, listed, ..old },
-            old => {
-                self.has_changed |= old.is_some_and(|old| old.shapes_routes());
-                let class = content.spec.class(entry.object.meta()).map(str::to_owned);
-                Known { entry, class, ours: None, orphan: None, listed }
-            }
-        };
-        self.all.insert(key.to_owned(), known);
+        let (meta, content) = (entry.object.meta(), ParsedContent::<minipod_api_types::Ingress>::of(&entry.object));
+        let class = content.value.spec.class(meta).map(str::to_owned);
+        let is_ours = self.classes.serves(class.as_deref());
+        if has_new_classes || old.as_ref().is_none_or(|old| !has_same_meaning(&old.entry.object, &entry.object)) {
+            // An Ingress that an earlier release has stored closes no path.
+            let missing =
+                class.as_ref().filter(|class| !self.class_names.contains(*class) && dormant::is_enforced(meta));
+            let read = || Ingress::new(meta, &content, &self.classes);
+            builder.set_ingress(key, missing.map(|class| read().into_orphan(class)).or_else(|| is_ours.then(read)));
+        }
+        let mut status = IngressStatusRecord::read(&entry, &content.value, old.as_ref().map(|old| &old.status));
+        status.was_ours |= is_ours;
+        self.all.insert(key.to_owned(), KnownIngress { entry, class, status });
+        self.unchecked.insert(key.to_owned());
     }
 
     /// Follows all Ingresses after some changes were missed.
-    pub fn reload(&mut self, cache: &Cache) {
+    pub async fn reload(&mut self, cache: &Cache, builder: &mut TableBuilder) {
         let gone: Vec<String> = self.all.keys().filter(|key| !cache.has(Kind::Ingress, key)).cloned().collect();
-        gone.iter().for_each(|key| self.set(key, None));
-        for entry in cache.all(Kind::Ingress) {
-            self.set(&entry.key.clone(), Some(entry));
+        gone.iter().for_each(|key| self.set(key, None, builder));
+        self.read_all(cache.all(Kind::Ingress), false, builder).await;
+    }
+
+    /// Follows the present classes.
+    pub async fn load_classes(&mut self, cache: &Cache, builder: &mut TableBuilder) {
+        let stored = cache.all(Kind::IngressClass);
+        let built_in = stored.iter().find(|class| class.key == minipod_routing::CLASS);
+        let hsts = built_in.and_then(|class| class.object.meta().annotations.get(HSTS_BY_DEFAULT));
+        self.has_hsts_default = hsts.is_some_and(|value| value == "true");
+        let classes = ingress::classes(stored.iter().map(|class| &*class.object));
+        let names: BTreeSet<String> = stored.iter().map(|class| class.key.clone()).collect();
+        if classes != self.classes || names != self.class_names {
+            (self.classes, self.class_names) = (classes, names);
+            let entries = self.all.values().map(|known| Arc::clone(&known.entry)).collect();
+            self.read_all(entries, true, builder).await;
         }
     }
 
-    /// Reads the classes, and the Ingresses that need it. Returns whether those of the gateway have changed.
-    pub async fn settle(&mut self, cache: &Cache) -> bool {
-        let stored = cache.all(Kind::IngressClass);
-        let names: HashSet<&str> = stored.iter().map(|class| class.object.meta().name.as_str()).collect();
-        let classes = ingress::classes(stored.iter().map(|class| &*class.object));
-        let has_new_classes = std::mem::replace(&mut self.classes, classes) != self.classes;
-        let built_in = cache.get(Kind::IngressClass, minipod_routing::CLASS);
-        let has_hsts =
-            built_in.is_some_and(|it| it.object.meta().annotations.get(HSTS_BY_DEFAULT).is_some_and(|it| it == "true"));
-        self.has_changed |= std::mem::replace(&mut self.has_hsts_default, has_hsts) != has_hsts;
-        for known in self.all.values_mut() {
-            let object = &known.entry.object;
-            let missing = known
-                .class
-                .as_deref()
-                .filter(|class| !names.contains(class) && object.meta().annotations.contains_key(WRITTEN));
-            if missing.is_some() != known.orphan.is_some() {
-                self.has_changed = true;
-                known.orphan = missing.map(|class| Ingress::of(object, &self.classes).into_orphan(class));
-                tokio::task::coop::consume_budget().await;
-            }
-            let is_ours = self.classes.serves(known.class.as_deref());
-            if is_ours == known.ours.is_some() && !(is_ours && has_new_classes) {
-                continue;
-            }
-            self.has_changed = true;
-            known.ours = is_ours.then(|| Ingress::of(&known.entry.object, &self.classes));
-            known.listed.was_ours |= is_ours;
+    async fn read_all(&mut self, entries: Vec<Arc<CachedObject>>, has_new_classes: bool, builder: &mut TableBuilder) {
+        for entry in entries {
+            self.read(&entry.key.clone(), Some(entry), has_new_classes, builder);
             tokio::task::coop::consume_budget().await;
         }
-        std::mem::take(&mut self.has_changed)
     }
 
-    /// The Ingresses of the gateway.
-    pub fn ours(&self) -> impl Iterator<Item = &Ingress> {
-        self.all.values().filter_map(|known| known.ours.as_ref())
+    /// Follows the addresses and the ports at which the public classes are served.
+    pub fn set_addresses(&mut self, addresses: &[String], ports: &GatewayPorts) {
+        let list = |addresses: &[String]| AddressList::new(&ports.status(addresses.iter().map(String::as_str)));
+        let mut lists = BTreeMap::from([(None, list(addresses))]);
+        for (class, addresses) in self.classes.addresses() {
+            lists.insert(Some(class.clone()), list(&addresses.iter().map(ToString::to_string).collect::<Vec<_>>()));
+        }
+        if std::mem::replace(&mut self.lists, lists) != self.lists {
+            self.unchecked.extend(self.all.keys().cloned());
+        }
+    }
+
+    /// Notes that the gateway may have begun or ended to serve an Ingress.
+    pub fn check_status(&mut self, key: String) {
+        self.unchecked.insert(key);
+    }
+
+    /// The writes for all wrong statuses. An Ingress without any host lists no address, so that no DNS record leads to
+    /// the site of another team.
+    pub fn status_writes(&mut self, builder: &TableBuilder) -> Vec<GatewayWrite> {
+        let empty = AddressList::new(&[]);
+        let mut writes = Vec::new();
+        self.unchecked.retain(|key| {
+            let Some(KnownIngress { entry, class, status }) = self.all.get(key) else { return false };
+            let internal_class = self.classes.internal(class.as_deref()).map(str::to_owned);
+            let wanted = self.lists.get(&internal_class).filter(|_| builder.serves(key)).unwrap_or(&empty);
+            let is_wrong =
+                status.digest != wanted.digest && (self.classes.serves(class.as_deref()) || status.is_left_over());
+            writes.extend(is_wrong.then(|| GatewayWrite::Status(Arc::clone(entry), Arc::clone(&wanted.status))));
+            is_wrong
+        });
+        writes
     }
 }
 

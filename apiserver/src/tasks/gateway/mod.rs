@@ -3,36 +3,30 @@
 //!
 //! | file | what it does |
 //! |---|---|
-//! | `state.rs` | follows the cache, and decides again where a change matters |
+//! | `state.rs` | follows the cache, and performs the steps of a round |
 //! | `ingresses.rs` | the Ingresses and their classes |
-//! | `lookups.rs` | the Services and Secrets that the routes refer to |
-//! | `backends.rs` | the endpoints of these Services |
+//! | `status.rs` | the status of an Ingress |
+//! | `api.rs` | the objects of the Gateway API, and the writes that they need |
+//! | `backends.rs` | the endpoints of the Services that the routes lead to |
 //! | `nodes.rs` | the addresses, labels and gateways of the nodes |
 //! | `records.rs` | stores which namespace has which host, and which ports the gateway has |
-//! | `addresses.rs` | the gateway's Service, and the addresses at which it does not answer |
-//! | `table.rs` | puts the parts together into one table |
-//! | `status.rs` | writes the status of the Ingresses |
-//! | `api.rs` | the objects of the Gateway API, and the writes that they need |
-//! | `api_writes.rs` | performs these writes, and creates the GatewayClass |
+//! | `writes.rs` | performs one write, and creates the GatewayClass |
 //! | `writer.rs` | repeats writes until they succeed |
 //! | `events.rs` | records the new notes as events |
 //!
 //! All API servers decide the same from the same objects. Each write names the revision that it is based on, so a
 //! server that lags behind cannot undo the write of another one.
 
-mod addresses;
 mod api;
-mod api_writes;
 mod backends;
 mod events;
 mod ingresses;
-mod lookups;
 mod nodes;
 mod records;
 mod state;
 mod status;
-mod table;
 mod writer;
+mod writes;
 
 use std::{
     sync::Arc,
@@ -40,11 +34,12 @@ use std::{
 };
 
 use minipod_apiserver_cache::{Follower, States};
-use minipod_apiserver_nodes::gateway::GatewayTable;
+use minipod_apiserver_ingress::table::GatewayTable;
 use minipod_apiserver_write::{built_in_ingress_class, chain::WriteChain};
 use minipod_proto::{Kind, defaults};
-use state::State;
+use state::{GatewayOutputs, GatewayState};
 use tokio::sync::watch;
+use writer::WantedWrites;
 
 use super::retry::retry;
 
@@ -53,16 +48,14 @@ const SETTLE: Duration = Duration::from_millis(2);
 
 /// Keeps the table, the host records and the status of Ingresses and Gateways up to date.
 pub async fn run(chain: Arc<WriteChain>, tables: watch::Sender<Option<Arc<GatewayTable>>>) {
-    super::routes::caught_up(&chain.registry.cache, &chain.registry.storage).await;
-    let (statuses, wanted) = watch::channel(Arc::default());
-    let (api_writes, wanted_of_api) = watch::channel(Arc::default());
-    let state = State::new(Arc::clone(&chain), tables, statuses, api_writes);
+    super::retry::caught_up(&chain.registry).await;
+    let outputs = GatewayOutputs { tables, statuses: WantedWrites::default(), api_writes: WantedWrites::default() };
     tokio::join!(
         create_class(&chain),
-        api_writes::create_class(&chain),
-        follow(&chain, state),
-        writer::run(&chain, wanted),
-        writer::run(&chain, wanted_of_api)
+        writes::create_class(&chain),
+        follow(&chain, &outputs),
+        writer::run(&chain, &outputs.statuses),
+        writer::run(&chain, &outputs.api_writes)
     );
 }
 
@@ -83,7 +76,8 @@ async fn create_class(chain: &WriteChain) {
     }
 }
 
-async fn follow(chain: &WriteChain, mut state: State) {
+async fn follow(chain: &WriteChain, outputs: &GatewayOutputs) {
+    let mut state = GatewayState::default();
     let registry = &chain.registry;
     let mut settings = registry.settings.until(|_| true).await;
     let idle = registry
@@ -104,15 +98,15 @@ async fn follow(chain: &WriteChain, mut state: State) {
                 None
             }
         };
-        state.follow(changes).await;
-        if busy.is_none() && state.is_active() {
+        state.follow(chain, changes).await;
+        if busy.is_none() && state.is_active {
             busy = Some(registry.cache.follow(is_followed));
             continue;
         }
         if !state.has_work() {
             continue;
         }
-        let work = state.round().await;
+        let work = state.round(chain, outputs).await;
         // The pause is at least as long as the work, so the task takes at most half of a core.
         tokio::time::sleep(work.max(SETTLE)).await;
     }

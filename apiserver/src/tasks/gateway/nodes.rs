@@ -29,30 +29,31 @@ struct Facts {
 }
 
 /// The results that a node's change makes stale.
-#[derive(Default)]
 pub(super) struct NodeChange {
     pub has_new_addresses: bool,
-    pub has_new_choice: bool,
-    pub has_new_listing: bool,
+    /// Whether the node has begun or ended to run a gateway, or its gateway has another address or state.
+    pub has_new_gateway: bool,
 }
 
 impl Facts {
     fn of(node: &Node, is_chosen: bool) -> Facts {
         let status = node.status();
         // Of a node's further addresses, the server knows only those at which the node has refused a port.
-        let further = status.refused_ports.iter().filter(|it| it.is_own_address).map(|it| &it.address);
-        let stated = status.addresses.iter().map(|it| &it.address).chain(further).filter_map(|it| it.parse().ok());
+        let further = status.refused_ports.iter().filter(|port| port.is_own_address).map(|port| &port.address);
+        let stated =
+            status.addresses.iter().map(|stated| &stated.address).chain(further).filter_map(|text| text.parse().ok());
         let range = node.spec().pod_cidr.split('/').next().and_then(|base| base.parse::<Ipv4Addr>().ok());
         let bridge = range.map(|base| Ipv4Addr::from_bits(base.to_bits().wrapping_add(1)));
-        let listens = is_chosen && node.is_ready() && status.gateway.as_ref().is_some_and(|it| !it.ports.is_empty());
+        let listens =
+            is_chosen && node.is_ready() && status.gateway.as_ref().is_some_and(|gateway| !gateway.ports.is_empty());
         let listed = node.address("ExternalIP").or(node.address("InternalIP")).filter(|_| listens);
         // A node must not lead the Gateways' clients to an address outside of its own pod range.
         let is_own = |address: &Ipv4Addr| {
-            Range::try_from(node.spec().pod_cidr.clone()).is_ok_and(|it| it.0.contains(&IpAddr::V4(*address)))
+            Range::try_from(node.spec().pod_cidr.clone()).is_ok_and(|range| range.0.contains(&IpAddr::V4(*address)))
         };
-        let gateway = status.gateway.as_ref().and_then(|it| it.address.parse().ok());
+        let gateway = status.gateway.as_ref().and_then(|gateway| gateway.address.parse().ok());
         let gateway = gateway.filter(|address| is_chosen && is_own(address)).map(|address| (address, node.is_ready()));
-        let has_service_ports = status.declared_features.iter().any(|it| it == features::GATEWAY_SERVICE);
+        let has_service_ports = status.declared_features.iter().any(|feature| feature == features::GATEWAY_SERVICE);
         Facts {
             addresses: stated.chain(bridge).collect(),
             is_chosen,
@@ -80,13 +81,8 @@ impl Nodes {
         });
         let (absent, old) = (Facts::default(), self.all.remove(name));
         let (before, after) = (old.as_ref().unwrap_or(&absent), new.as_ref().unwrap_or(&absent));
-        let change = NodeChange {
-            has_new_addresses: before.addresses != after.addresses,
-            has_new_choice: before.is_chosen != after.is_chosen && self.choice != NodeChoice::All,
-            has_new_listing: before.listed != after.listed
-                || before.gateway != after.gateway
-                || before.has_service_ports != after.has_service_ports,
-        };
+        let change =
+            NodeChange { has_new_addresses: before.addresses != after.addresses, has_new_gateway: before != after };
         self.all.extend(new.map(|new| (name.to_owned(), new)));
         change
     }
@@ -113,7 +109,7 @@ impl Nodes {
     }
 
     /// The addresses for the status of Ingresses.
-    pub fn listed(&self) -> impl Iterator<Item = &str> {
-        self.all.values().filter_map(|facts| facts.listed.as_deref())
+    pub fn listed(&self) -> Vec<String> {
+        self.all.values().filter_map(|facts| facts.listed.clone()).collect()
     }
 }

@@ -1,13 +1,13 @@
 //! Stores which namespace has which host, and which ports of the nodes the gateway has. One ConfigMap has both.
 
 use std::{
-    collections::{BTreeMap, BTreeSet},
+    collections::BTreeSet,
     net::{IpAddr, Ipv4Addr},
     time::Duration,
 };
 
 use minipod_apiserver_cache::Cache;
-use minipod_apiserver_ingress::{hosts::Records, ports};
+use minipod_apiserver_ingress::{hosts::HostRecords, objects::data_of, ports};
 use minipod_apiserver_storage::error::ApiError;
 use minipod_apiserver_write::{
     chain::WriteChain,
@@ -17,51 +17,59 @@ use minipod_apiserver_write::{
 use minipod_decisions::exposure::{self, Place, Port};
 use minipod_proto::{
     Kind,
-    v1::{ConfigMap, Object, ObjectMeta, object},
+    v1::{ConfigMap, Object, ObjectMeta},
 };
 use minipod_routing::{HOSTS, NAMESPACE};
 
 /// Time limit for a write. The changes of endpoints wait meanwhile.
 const WRITE_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// The data of a ConfigMap.
-pub(super) fn data_of(object: &Object) -> &BTreeMap<String, String> {
-    static EMPTY: BTreeMap<String, String> = BTreeMap::new();
-    if let Some(object::Kind::ConfigMap(map)) = &object.kind { &map.data } else { &EMPTY }
+/// Why the host records are not stored.
+#[derive(Debug, thiserror::Error)]
+pub(super) enum HostsNotStored {
+    #[error("the store has not answered within {} s", WRITE_TIMEOUT.as_secs())]
+    Timeout,
+    #[error(transparent)]
+    Refused(ApiError),
 }
 
 /// One state of the ConfigMap.
 #[derive(Default)]
-pub(super) struct Stored {
-    pub records: Records,
+pub(super) struct StoredHosts {
+    pub records: HostRecords,
     pub ports: Vec<u16>,
     /// 0: the ConfigMap does not exist.
     pub revision: i64,
 }
 
-impl Stored {
-    pub fn read(object: &Object) -> Stored {
+impl StoredHosts {
+    pub fn read(object: &Object) -> StoredHosts {
         let meta = object.meta();
-        Stored {
-            records: Records::read(data_of(object)),
+        StoredHosts {
+            records: HostRecords::read(data_of(object)),
             ports: meta.annotations.get(ports::ANNOTATION).map(|text| ports::read(text)).unwrap_or_default(),
             revision: meta.resource_version.parse().unwrap_or_default(),
         }
     }
 
     /// Replaces this state in the store. Returns the new state; `None` if the store has another state than this one.
-    pub async fn replace(&self, chain: &WriteChain, records: &Records, held: &[u16]) -> Result<Option<Stored>, String> {
+    pub async fn replace(
+        &self,
+        chain: &WriteChain,
+        records: &HostRecords,
+        held: &[u16],
+    ) -> Result<Option<StoredHosts>, HostsNotStored> {
         let written = tokio::time::timeout(WRITE_TIMEOUT, self.write(chain, records, held)).await;
-        match written.map_err(|_| format!("the store has not answered within {} s", WRITE_TIMEOUT.as_secs()))? {
+        match written.map_err(|_| HostsNotStored::Timeout)? {
             Ok(revision) => {
-                Ok(revision.map(|revision| Stored { records: records.clone(), ports: held.into(), revision }))
+                Ok(revision.map(|revision| StoredHosts { records: records.clone(), ports: held.into(), revision }))
             }
             Err(ApiError::Exists { .. } | ApiError::NotFound { .. }) => Ok(None),
-            Err(error) => Err(error.to_string()),
+            Err(error) => Err(HostsNotStored::Refused(error)),
         }
     }
 
-    async fn write(&self, chain: &WriteChain, records: &Records, held: &[u16]) -> Result<Option<i64>, ApiError> {
+    async fn write(&self, chain: &WriteChain, records: &HostRecords, held: &[u16]) -> Result<Option<i64>, ApiError> {
         let with = |mut meta: ObjectMeta| {
             meta.annotations.insert(ports::ANNOTATION.to_owned(), ports::annotation(held));
             ConfigMap { metadata: Some(meta), data: records.to_data(), ..ConfigMap::default() }

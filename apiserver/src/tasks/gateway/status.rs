@@ -1,4 +1,4 @@
-//! Writes the status of the Ingresses. The table does not wait for these writes.
+//! The status of an Ingress, as the store has it and as it should be.
 
 use std::{
     hash::{DefaultHasher, Hash, Hasher},
@@ -7,11 +7,9 @@ use std::{
 
 use minipod_api_types::{Ingress, IngressLoadBalancerIngress};
 use minipod_apiserver_cache::entry::CachedObject;
-use minipod_apiserver_storage::error::ApiError;
-use minipod_apiserver_write::chain::WriteChain;
 use serde_json::{Value as Json, json};
 
-use super::writer::{self, MANAGER, Write};
+use super::writes::MANAGER;
 
 /// The list `status.loadBalancer.ingress` of a stored Ingress.
 pub(super) struct IngressStatusRecord {
@@ -24,7 +22,7 @@ pub(super) struct IngressStatusRecord {
 }
 
 /// A short form of a list, because a list has up to 100 nodes.
-pub(super) fn digest(list: &[IngressLoadBalancerIngress]) -> u64 {
+fn digest(list: &[IngressLoadBalancerIngress]) -> u64 {
     let mut hasher = DefaultHasher::new();
     json!(list).to_string().hash(&mut hasher);
     hasher.finish()
@@ -60,19 +58,17 @@ impl IngressStatusRecord {
     }
 }
 
-/// A state of an Ingress, and the list that it should have.
-pub(super) struct StatusWrite {
-    pub ingress: Arc<CachedObject>,
-    pub list: Arc<[IngressLoadBalancerIngress]>,
+/// A list that Ingresses should have.
+#[derive(PartialEq)]
+pub(super) struct AddressList {
+    pub digest: u64,
+    /// The whole status with this list.
+    pub status: Arc<Json>,
 }
 
-impl Write for StatusWrite {
-    fn subject(&self) -> String {
-        writer::state_of(&self.ingress)
-    }
-
-    async fn perform(&self, chain: &WriteChain) -> Result<(), ApiError> {
-        let list = if self.list.is_empty() { json!({}) } else { json!({"ingress": *self.list}) };
-        writer::set_status(chain, &self.ingress, json!({"loadBalancer": list})).await
+impl AddressList {
+    pub fn new(list: &[IngressLoadBalancerIngress]) -> AddressList {
+        let balancer = if list.is_empty() { json!({}) } else { json!({"ingress": list}) };
+        AddressList { digest: digest(list), status: json!({"loadBalancer": balancer}).into() }
     }
 }

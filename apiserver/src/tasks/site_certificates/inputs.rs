@@ -1,33 +1,37 @@
 //! Reads what the certificates depend on: the wishes of the routes, the settings, and the CA for sites.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+};
 
 use minipod_apiserver_cache::Cache;
-use minipod_apiserver_certificates::{Authority, CA_CONFIG_MAP, CREDENTIALS, Settings, Situation};
-use minipod_apiserver_nodes::gateway::{GatewayTable, GatewayTables};
+use minipod_apiserver_certificates::{Authority, Settings, Situation};
+use minipod_apiserver_ingress::table::GatewayTable;
+use minipod_apiserver_nodes::gateway::GatewayTables;
 use minipod_apiserver_storage::error::ApiError;
 use minipod_apiserver_write::chain::WriteChain;
 use minipod_proto::{
     Kind, Resource,
     v1::{ConfigMap, ObjectMeta, object},
 };
-use minipod_routing::{NAMESPACE, SETTINGS};
+use minipod_routing::{
+    NAMESPACE, SETTINGS,
+    certificate_names::{CA_CONFIG_MAP, CREDENTIALS},
+};
 
 /// The part of the gateway's table that matters for certificates.
 #[derive(PartialEq)]
 pub(super) struct Wishes {
-    /// The hosts that need a certificate, with the keys of their Ingresses. Empty in a cluster without routes.
-    pub hosts: BTreeMap<String, BTreeSet<String>>,
+    /// See [`GatewayTable::uncertified_hosts`]. Two `Arc`s of one map are equal without a look at the hosts.
+    pub hosts: Arc<BTreeMap<String, BTreeSet<String>>>,
     has_http: bool,
     has_https: bool,
 }
 
 impl Wishes {
     fn of(table: &GatewayTable) -> Wishes {
-        let mut hosts = table.uncertified_hosts.clone();
-        if !table.rows.is_empty() {
-            hosts.entry(String::new()).or_default();
-        }
+        let hosts = Arc::clone(&table.uncertified_hosts);
         let has_nodes = table.nodes.as_ref().is_none_or(|nodes| !nodes.is_empty());
         Wishes { hosts, has_http: table.has_http && has_nodes, has_https: table.has_https && has_nodes }
     }
@@ -35,8 +39,8 @@ impl Wishes {
     /// Waits for wishes that differ from `known`. Cancel safe.
     pub async fn next(tables: &mut GatewayTables, known: Option<&Wishes>) -> Wishes {
         loop {
-            let table = tables.borrow_and_update().clone();
-            if let Some(wishes) = table.as_deref().map(Wishes::of).filter(|wishes| Some(wishes) != known) {
+            let wishes = tables.borrow_and_update().as_deref().map(Wishes::of);
+            if let Some(wishes) = wishes.filter(|wishes| Some(wishes) != known) {
                 return wishes;
             }
             // The sender of the tables is dropped only when the server shuts down.

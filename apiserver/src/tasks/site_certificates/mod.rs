@@ -22,14 +22,17 @@ use std::{
 
 use futures_util::future::join_all;
 use minipod_apiserver_cache::{Follower, States};
-use minipod_apiserver_certificates::{CA_CONFIG_MAP, CREDENTIALS, SECRET_PREFIX, Step, retire};
+use minipod_apiserver_certificates::{Step, retire};
 use minipod_apiserver_claim_data::runner::Lead;
 use minipod_apiserver_nodes::gateway::GatewayTables;
 use minipod_apiserver_pki::PkiSlot;
 use minipod_apiserver_storage::error::ApiError;
 use minipod_apiserver_write::chain::WriteChain;
 use minipod_proto::Kind;
-use minipod_routing::{NAMESPACE, SETTINGS};
+use minipod_routing::{
+    NAMESPACE, SETTINGS,
+    certificate_names::{CA_CONFIG_MAP, CREDENTIALS, SECRET_PREFIX},
+};
 
 use inputs::{Inputs, Wishes};
 use orders::Orders;

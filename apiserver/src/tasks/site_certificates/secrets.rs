@@ -7,7 +7,7 @@ use std::{
 
 use minipod_api_types::Ingress;
 use minipod_apiserver_cache::{Cache, Filter, entry::CachedObject};
-use minipod_apiserver_certificates::{HOST_ANNOTATION, Record, SECRET_PREFIX, secret_name};
+use minipod_apiserver_certificates::Record;
 use minipod_apiserver_storage::error::ApiError;
 use minipod_apiserver_write::{
     chain::WriteChain,
@@ -18,7 +18,10 @@ use minipod_proto::{
     Kind, Resource,
     v1::{Object, ObjectMeta, Secret, object},
 };
-use minipod_routing::NAMESPACE;
+use minipod_routing::{
+    NAMESPACE,
+    certificate_names::{HOST_ANNOTATION, SECRET_PREFIX, secret_name},
+};
 
 /// The reason of a warning about a certificate.
 pub(super) const FAILED: &str = "FailedCertificate";

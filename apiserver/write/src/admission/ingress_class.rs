@@ -1,13 +1,14 @@
 //! Gives a new Ingress the default IngressClass, because some ingress controllers skip an Ingress without a class. Also
 //! checks the gateway's classes.
 
-use std::cmp::Reverse;
+use std::{cmp::Reverse, sync::Arc};
 
-use minipod_apiserver_cache::Cache;
+use minipod_api_types::{IngressClass, IngressSpec};
+use minipod_apiserver_cache::{Cache, entry::CachedObject};
 use minipod_apiserver_http::notes;
-use minipod_apiserver_ingress::{ingress, settings::HSTS_BY_DEFAULT};
+use minipod_apiserver_ingress::settings::HSTS_BY_DEFAULT;
+use minipod_apiserver_kinds::ObjectDraft;
 use minipod_apiserver_storage::error::ApiError;
-use minipod_kube_schema::INGRESS_CLASS_ANNOTATION;
 use minipod_proto::{
     Kind,
     v1::{Document, Object, ObjectMeta},
@@ -31,24 +32,24 @@ pub fn built_in_ingress_class(is_new_cluster: bool) -> Object {
 }
 
 /// Refuses invalid addresses of one of the gateway's classes, and warns of a class that only seems to be internal.
-pub fn check(cache: &Cache, old: Option<&Object>, new: &Object) -> Result<(), ApiError> {
-    let name = &new.meta().name;
-    if !ingress::classes([new]).serves(Some(name)) {
+pub fn check(cache: &Cache, old: Option<&ObjectDraft>, new: &ObjectDraft) -> Result<(), ApiError> {
+    let (name, spec) = (&new.meta().name, new.typed::<IngressClass>().spec);
+    if spec.controller != CONTROLLER {
         return Ok(());
     }
     let mut warnings = Vec::new();
-    let is_further_class = |it: &Object| {
-        let other = &it.meta().name;
-        other != name && other != CLASS && ingress::classes([it]).serves(Some(other))
+    let is_further_class = |other: &Arc<CachedObject>| {
+        let is_ours = other.typed::<IngressClass>().is_some_and(|class| class.spec.controller == CONTROLLER);
+        is_ours && other.key != *name && other.key != CLASS
     };
     match new.meta().annotations.get(ADDRESSES) {
         Some(text) if old.is_some_and(|old| old.meta().annotations.get(ADDRESSES) == Some(text)) => {}
         Some(text) => {
             parse_addresses(text)
-                .map_err(|it| ApiError::Invalid(format!("metadata.annotations[{ADDRESSES}]: {it}")))?;
+                .map_err(|cause| ApiError::Invalid(format!("metadata.annotations[{ADDRESSES}]: {cause}")))?;
         }
         None if ![CLASS, "nginx", "traefik"].contains(&name.as_str())
-            || cache.all(Kind::IngressClass).iter().any(|it| is_further_class(&it.object)) =>
+            || cache.all(Kind::IngressClass).iter().any(is_further_class) =>
         {
             warnings.push(format!(
                 "the sites of the class {name} answer at all addresses of the nodes. An internal class needs the \
@@ -57,34 +58,32 @@ pub fn check(cache: &Cache, old: Option<&Object>, new: &Object) -> Result<(), Ap
         }
         None => {}
     }
-    if new.to_json().pointer("/spec/parameters").is_some_and(|it| !it.is_null()) {
+    if spec.parameters.is_some() {
         warnings.push("the gateway ignores spec.parameters: see minictl gateway settings".to_owned());
     }
     notes::add(|notes| notes.warnings.extend(warnings));
     Ok(())
 }
 
-/// Does nothing for other kinds.
-pub fn set_default(cache: &Cache, new: &mut Object) {
-    if let Some(ingress) = new.as_document_mut().filter(|document| document.kind_of() == Some(Kind::Ingress)) {
-        let classes = cache.all(Kind::IngressClass);
-        choose(ingress, classes.iter().map(|class| class.object.meta()));
-    }
+/// Gives an Ingress without a class the default class.
+pub fn set_default(cache: &Cache, new: &mut ObjectDraft) {
+    choose(new, cache.all(Kind::IngressClass).iter().map(|class| class.object.meta()));
 }
 
 /// Any other default class wins over the built-in one. Of several, the newest counts, and then the first by name.
-fn choose<'a>(ingress: &mut Document, classes: impl Iterator<Item = &'a ObjectMeta>) {
+fn choose<'a>(ingress: &mut ObjectDraft, classes: impl Iterator<Item = &'a ObjectMeta>) {
     let defaults = classes.filter(|class| class.annotations.get(IS_DEFAULT).is_some_and(|value| value == "true"));
-    let newest = defaults
-        .min_by_key(|class| (class.name == CLASS, Reverse(class.creation_timestamp.map(|it| it.seconds)), &class.name));
-    let Some(class) = newest.filter(|_| !ingress.meta().annotations.contains_key(INGRESS_CLASS_ANNOTATION)) else {
+    let newest = defaults.min_by_key(|class| {
+        (class.name == CLASS, Reverse(class.creation_timestamp.map(|time| time.seconds)), &class.name)
+    });
+    let Some(class) = newest.filter(|_| !ingress.meta().annotations.contains_key(IngressSpec::CLASS_ANNOTATION)) else {
         return;
     };
-    let Ok(mut content) = ingress.fields() else { return };
-    if let Some(spec) = content.get_mut("spec").and_then(|spec| spec.as_object_mut()) {
-        spec.entry("ingressClassName").or_insert_with(|| class.name.as_str().into());
-        ingress.set_content(content.into());
-    }
+    ingress.edit_content(|content| {
+        if let Some(spec) = content.get_mut("spec").and_then(|spec| spec.as_object_mut()) {
+            spec.entry("ingressClassName").or_insert_with(|| class.name.as_str().into());
+        }
+    });
 }
 
 #[cfg(test)]
@@ -105,10 +104,10 @@ mod tests {
         for (annotations, spec, want) in [
             (json!({}), json!({}), json!("b")),
             (json!({}), json!({"ingressClassName": "own"}), json!("own")),
-            (json!({INGRESS_CLASS_ANNOTATION: "own"}), json!({}), json!(null)),
+            (json!({IngressSpec::CLASS_ANNOTATION: "own"}), json!({}), json!(null)),
         ] {
             let ingress = json!({"kind": "Ingress", "metadata": {"annotations": annotations}, "spec": spec});
-            let mut ingress = Document::from_json(ingress).expect("an object");
+            let mut ingress = ObjectDraft::from(Object::from(Document::from_json(ingress).expect("an object")));
             choose(&mut ingress, classes.iter());
             assert_eq!(ingress.to_json()["spec"]["ingressClassName"], want);
         }

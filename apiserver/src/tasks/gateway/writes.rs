@@ -1,9 +1,9 @@
-//! Performs the writes for the Gateway API, and creates the GatewayClass.
+//! Performs one write of the task, and creates the GatewayClass.
 
 use std::sync::Arc;
 
 use minipod_apiserver_cache::entry::CachedObject;
-use minipod_apiserver_ingress::gateway_api::status::Status;
+use minipod_apiserver_kinds::Subresource;
 use minipod_apiserver_storage::error::ApiError;
 use minipod_apiserver_write::{
     chain::WriteChain,
@@ -18,14 +18,17 @@ use minipod_routing::{
     CLASS, CONTROLLER,
     gateway_api::{ApiKind, GROUP, Source},
 };
-use serde_json::json;
+use serde_json::{Value as Json, json};
 
-use super::writer::{self, MANAGER, Write};
 use crate::tasks::retry::retry;
 
-pub(super) enum ApiWrite {
+/// The name under which the API servers own fields in `managedFields`.
+pub(super) const MANAGER: &str = "minipod-gateway";
+
+/// One write to the store.
+pub(super) enum GatewayWrite {
     /// The status for this state of an object.
-    Status(Arc<CachedObject>, Box<Status>),
+    Status(Arc<CachedObject>, Arc<Json>),
     /// The ConfigMap with the inner ports, or a part of the gateway's own Service.
     Own(Kind, Box<Object>),
     /// The Service or the EndpointSlice of a Gateway.
@@ -34,35 +37,40 @@ pub(super) enum ApiWrite {
     Delete { part: Arc<CachedObject>, gateway: Arc<CachedObject> },
 }
 
-impl Write for ApiWrite {
-    fn subject(&self) -> String {
+impl GatewayWrite {
+    /// Equal for the writes of two rounds if the second would fail as the first one has.
+    pub fn subject(&self) -> String {
         match self {
-            ApiWrite::Status(entry, _) | ApiWrite::Delete { part: entry, .. } => writer::state_of(entry),
-            ApiWrite::Own(kind, object) => format!("{kind} {}", object.key()),
-            ApiWrite::Part { kind, gateway, .. } => {
+            GatewayWrite::Status(entry, _) | GatewayWrite::Delete { part: entry, .. } => {
+                format!("{} {}", entry.outline.uid, entry.revision)
+            }
+            GatewayWrite::Own(kind, object) => format!("{kind} {}", object.key()),
+            GatewayWrite::Part { kind, gateway, .. } => {
                 format!("{} {} {}", kind.name(), gateway.outline.uid, gateway.object.meta().generation)
             }
         }
     }
 
-    async fn perform(&self, chain: &WriteChain) -> Result<(), ApiError> {
+    pub async fn perform(&self, chain: &WriteChain) -> Result<(), ApiError> {
         match self {
             // The plan has compared the newest parts with an older Gateway. The newer one brings another round.
-            ApiWrite::Part { gateway, .. } | ApiWrite::Delete { gateway, .. }
-                if !writer::is_current(chain, gateway) =>
+            GatewayWrite::Part { gateway, .. } | GatewayWrite::Delete { gateway, .. }
+                if !is_current(chain, gateway) =>
             {
                 Ok(())
             }
-            ApiWrite::Status(entry, status) => writer::set_status(chain, entry, json!(status)).await,
-            ApiWrite::Own(kind, object) => put(chain, WriteRequest::by_server(Operation::Update, *kind), object).await,
+            GatewayWrite::Status(entry, status) => set_status(chain, entry, status).await,
+            GatewayWrite::Own(kind, object) => {
+                put(chain, WriteRequest::by_server(Operation::Update, *kind), object).await
+            }
             // As a controller's write, it counts for the quota of the namespace.
-            ApiWrite::Part { kind, object, gateway } => {
+            GatewayWrite::Part { kind, object, gateway } => {
                 put(chain, WriteRequest::by_controller(Operation::Update, *kind), object).await.inspect_err(|error| {
                     let message = format!("the {} of the Gateway is not written: {error}", kind.name());
                     chain.recorder.of_object(&gateway.object, ("Warning", "AddressNotAssigned", message));
                 })
             }
-            ApiWrite::Delete { part: entry, .. } => {
+            GatewayWrite::Delete { part: entry, .. } => {
                 let request = WriteRequest::by_controller(Operation::Delete, entry.object.stored_kind());
                 chain.delete_entry(request, Arc::clone(entry)).await
             }
@@ -75,9 +83,47 @@ async fn put(chain: &WriteChain, update: WriteRequest<'_>, object: &Object) -> R
     let update = WriteRequest { field_manager: MANAGER, ..update };
     if object.meta().resource_version.is_empty() {
         let create = WriteRequest { operation: Operation::Create, ..update };
-        return writer::unless_outdated(chain.create(&create, object.clone()).await);
+        return unless_outdated(chain.create(&create, object.clone()).await);
     }
-    writer::unless_outdated(chain.update(&update, &object.key(), &|_| Ok(object.clone())).await)
+    unless_outdated(chain.update(&update, &object.key(), &|_| Ok(object.clone())).await)
+}
+
+/// Whether the cache has no newer state of the object.
+fn is_current(chain: &WriteChain, entry: &CachedObject) -> bool {
+    let now = chain.registry.cache.get(entry.object.stored_kind(), &entry.key);
+    now.is_some_and(|now| now.revision == entry.revision)
+}
+
+/// A change of the object brings a new round, so an outdated write is no failure.
+fn unless_outdated<T>(result: Result<T, ApiError>) -> Result<(), ApiError> {
+    match result {
+        Ok(_)
+        | Err(
+            ApiError::Stale { .. }
+            | ApiError::NotFound { .. }
+            | ApiError::Exists { .. }
+            | ApiError::Precondition(_)
+            | ApiError::NamespaceTerminating { .. },
+        ) => Ok(()),
+        Err(error) => Err(error),
+    }
+}
+
+/// Replaces the status of this state of an object.
+async fn set_status(chain: &WriteChain, entry: &CachedObject, status: &Json) -> Result<(), ApiError> {
+    let kind = entry.object.stored_kind();
+    if !is_current(chain, entry) {
+        return Ok(());
+    }
+    let mut new = Object::clone(&entry.object);
+    if let Some(document) = new.as_document_mut() {
+        let mut fields = document.fields().unwrap_or_default();
+        fields.insert("status".to_owned(), status.clone());
+        document.set_content(fields.into());
+    }
+    let request = WriteRequest::by_server(Operation::Update, chain.extensions.resource_of(kind, &entry.key));
+    let request = WriteRequest { field_manager: MANAGER, ..request.with_subresource(Subresource::Status) };
+    unless_outdated(chain.update(&request, &entry.key, &|_| Ok(new.clone())).await)
 }
 
 /// Creates the class `minipod` whenever it is missing while its definition exists. It takes no Gateway of another

@@ -1,0 +1,94 @@
+//! Keeps the table of the gateway. The work for a change follows the change, and not the size of the cluster.
+//!
+//! Ingresses that can affect each other form a *group*, and [`crate::sites`] decides each group by itself. An index
+//! says which groups have a part in each *topic*, such as a row, or a Secret that they have read. So a change finds its
+//! groups, and a new group finds the entries of the table that may change.
+//!
+//! | file | what it does |
+//! |---|---|
+//! | `builder.rs` | takes the changes, and marks the results that they make stale |
+//! | `groups.rs` | forms the groups, and decides them |
+//! | `answers.rs` | keeps each Service, Secret and ConfigMap that a group has read |
+//! | `publish.rs` | brings the changed topics into the table |
+//! | `index.rs` | a map with several values for a key |
+
+mod answers;
+mod builder;
+mod groups;
+mod index;
+mod publish;
+
+use std::{
+    collections::{BTreeMap, BTreeSet, VecDeque},
+    sync::Arc,
+};
+
+pub use builder::{GatewayPlaces, ResolvedBackend, TableBuilder};
+use bytes::Bytes;
+pub use publish::TableUpdate;
+
+use crate::note::Note;
+
+/// The changes of rows that a table remembers. A session that is further behind sends the whole table.
+const KEPT_CHANGES: usize = 10_000;
+
+/// All that this API server has decided about the Ingresses and Gateways.
+#[derive(Clone, Default)]
+pub struct GatewayTable {
+    /// The JSON of each [`minipod_routing::table::Row`], by its key. Empty in a cluster without routes.
+    pub rows: BTreeMap<Arc<str>, Bytes>,
+    /// The last changes of `rows`.
+    pub history: RowHistory,
+    /// Whether the gateways may listen at port 80.
+    pub has_http: bool,
+    /// Whether the gateways may listen at port 443.
+    pub has_https: bool,
+    /// The nodes that run a gateway; `None`: all.
+    pub nodes: Option<BTreeSet<String>>,
+    /// The notes of each Ingress that the gateway serves, by its key. An Ingress without findings has an empty list.
+    pub notes: BTreeMap<String, Vec<Note>>,
+    /// The hosts that need a certificate from the cluster, with the keys of the Ingresses that name them. The empty
+    /// host stands for the default certificate, which each cluster with a route needs.
+    pub uncertified_hosts: Arc<BTreeMap<String, BTreeSet<String>>>,
+}
+
+impl GatewayTable {
+    /// Whether this node runs a gateway.
+    #[must_use]
+    pub fn is_for(&self, node: &str) -> bool {
+        !self.rows.is_empty() && self.nodes.as_ref().is_none_or(|nodes| nodes.contains(node))
+    }
+
+    /// Sets or removes a row.
+    pub fn set_row(&mut self, key: Arc<str>, json: Option<&Bytes>) {
+        if self.rows.get(&key) == json {
+            return;
+        }
+        match json {
+            Some(json) => self.rows.insert(Arc::clone(&key), json.clone()),
+            None => self.rows.remove(&key),
+        };
+        if self.history.keys.len() == KEPT_CHANGES {
+            self.history.keys.pop_front();
+        }
+        self.history.keys.push_back(key);
+        self.history.version += 1;
+    }
+}
+
+/// The keys of the rows that have changed last.
+#[derive(Clone, Default)]
+pub struct RowHistory {
+    /// The number of all changes so far.
+    pub version: usize,
+    keys: VecDeque<Arc<str>>,
+}
+
+impl RowHistory {
+    /// The keys of the rows that have changed since a version. `None` if that version is too old.
+    #[must_use]
+    pub fn since(&self, version: usize) -> Option<BTreeSet<&str>> {
+        let first = self.keys.len().checked_sub(self.version.checked_sub(version)?)?;
+        Some(self.keys.range(first..).map(|key| &**key).collect())
+    }
+}
