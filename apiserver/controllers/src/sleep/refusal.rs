@@ -1,21 +1,16 @@
 //! Decides whether a workload may sleep. It may not if some of its clients could not wake it.
 
-use minipod_api_types::{Ingress, IngressClass, NetworkPolicy, Protocol, Service, TrafficPolicy, TypedObject};
-use minipod_kube_schema::{
-    elements,
-    selection::{POD_INDEX, POD_NAME},
-    service_traffic,
+use minipod_api_types::{
+    Ingress, NetworkPolicy, Protocol, Service, SharedObject, TrafficPolicy, TypedObject, service_traffic::other_proxy,
 };
+use minipod_apiserver_ingress::{gateway_api::ApiObject, ingress::classes_in};
+use minipod_kube_schema::selection::{POD_INDEX, POD_NAME};
 use minipod_proto::{
     Kind, Resource,
     sleep::Depth,
-    v1::{LabelSelector, ObjectMeta, Pod},
+    v1::{LabelSelector, Pod},
 };
-use minipod_routing::{
-    CONTROLLER,
-    class::Classes,
-    gateway_api::{ApiKind, GROUP},
-};
+use minipod_routing::gateway_api::{ApiKind, GROUP};
 
 use super::{has_labels, selects, services_of};
 use crate::{ClusterView, owner::StoredDocument, pods, policies::NamespacePolicies, users};
@@ -106,11 +101,6 @@ fn of_added_ports(
         .then(|| format!("the Service {} names a port that neither the template nor a Sidecar has", service.name()))
 }
 
-/// The label by which the nodes leave a Service to another proxy, if it has an effect.
-pub(super) fn other_proxy(service: &ObjectMeta) -> Option<&'static str> {
-    service_traffic::other_proxy_label(service).filter(|_| service_traffic::has_traffic_mark(service))
-}
-
 fn of_service(service: &TypedObject<Service>) -> Option<String> {
     let spec = &service.spec;
     let property = if spec.is_headless() {
@@ -132,10 +122,7 @@ fn of_service(service: &TypedObject<Service>) -> Option<String> {
 fn of_ingresses(service: &TypedObject<Service>, view: &dyn ClusterView) -> Option<String> {
     let mut ingresses = view.list_typed::<Ingress>(&service.meta().namespace);
     ingresses.retain(|ingress| ingress.spec.leads_to(service.name()));
-    let mut classes = Classes::default();
-    for class in view.list_typed::<IngressClass>("") {
-        classes.add(class.name(), &class.meta().annotations, &class.spec.controller);
-    }
+    let classes = classes_in(view);
     let foreign = ingresses.iter().find(|ingress| !classes.serves(ingress.spec.class(ingress.meta())))?;
     Some(format!("the Ingress {} belongs to another ingress controller", foreign.meta().name))
 }
@@ -143,21 +130,31 @@ fn of_ingresses(service: &TypedObject<Service>, view: &dyn ClusterView) -> Optio
 fn of_routes(service: &TypedObject<Service>, view: &dyn ClusterView) -> Option<String> {
     ApiKind::ROUTES.into_iter().find_map(|kind| {
         let routes = view.custom_resources(&format!("{GROUP}/{}/", kind.plural()), &service.meta().namespace);
-        let foreign = routes
-            .into_iter()
-            .filter_map(StoredDocument::of)
-            .find(|route| is_foreign_route_to(route, service.name()))?;
-        Some(format!("the {} {} belongs to another ingress controller", kind.name(), foreign.name()))
+        let foreign = routes.iter().find(|route| is_foreign_route_to(kind, route, service.name()))?;
+        Some(format!("the {} {} belongs to another ingress controller", kind.name(), foreign.meta().name))
     })
 }
 
-/// The cache keeps no parsed form of a custom resource, and a namespace may have hundreds of routes. So a search in the
-/// stored text comes first.
-fn is_foreign_route_to(route: &StoredDocument, service: &str) -> bool {
-    if !route.object.as_document().is_some_and(|document| document.content.contains(&format!("\"{service}\""))) {
-        return false;
+fn is_foreign_route_to(kind: ApiKind, stored: &SharedObject, service: &str) -> bool {
+    let route = stored.decoded().custom_content(|object| ApiObject::of(kind, object));
+    route.is_some_and(|route| route.status.has_foreign_parent() && route.leads_to(service))
+}
+
+#[cfg(test)]
+mod tests {
+    use minipod_proto::v1::{Document, Object};
+    use minipod_routing::CONTROLLER;
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn only_a_route_of_another_controller_to_the_service_counts() {
+        for (backend, controller, want) in [("s", "other", true), ("s", CONTROLLER, false), ("t", "other", false)] {
+            let spec = json!({"hostnames": ["s"], "rules": [{"backendRefs": [{"name": backend, "port": 80}]}]});
+            let content = json!({"spec": spec, "status": {"parents": [{"controllerName": controller}]}}).to_string();
+            let route = SharedObject::from(Object::from(Document { content, ..Document::default() }));
+            assert_eq!(is_foreign_route_to(ApiKind::HttpRoute, &route, "s"), want, "{backend} of {controller}");
+        }
     }
-    let mut backends = elements(&route.spec_json()["rules"]).iter().flat_map(|rule| elements(&rule["backendRefs"]));
-    backends.any(|backend| backend["name"] == service)
-        && elements(&route.status_json()["parents"]).iter().any(|parent| parent["controllerName"] != CONTROLLER)
 }

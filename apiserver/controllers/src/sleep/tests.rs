@@ -278,6 +278,18 @@ fn sleep_deletes_no_claim() {
 }
 
 #[test]
+fn only_an_ingress_of_another_controller_makes_a_new_plan() {
+    let class = "kind: IngressClass\nmetadata: {name: own}\nspec: {controller: minipod.dev/gateway}";
+    let cluster = running(&[&workload("Deployment", "Stop", ""), SERVICE, class]);
+    for (class, plans) in [("own", 0), ("other", 1)] {
+        let json = serde_json::json!({"kind": "Ingress", "spec": {"ingressClassName": class}});
+        let ingress = minipod_proto::v1::Document::from_json(json).expect("an Ingress").into();
+        let tasks = super::triggers::after(cluster.context().view, Kind::Ingress, None, Some(&ingress), true);
+        assert_eq!(tasks.len(), plans, "{class}");
+    }
+}
+
+#[test]
 fn a_workload_that_a_client_could_not_wake_stays_awake() {
     let web = workload("Deployment", "Stop", "");
     let ingress = "kind: Ingress\nmetadata: {name: i}\n\
@@ -363,7 +375,7 @@ fn the_autoscaler_of_a_sleeping_workload_rests() {
     let scaler = "kind: HorizontalPodAutoscaler\nmetadata: {name: h}\n\
         spec: {scaleTargetRef: {apiVersion: apps/v1, kind: Deployment, name: a}, maxReplicas: 5}";
     let mut cluster = stopped("Deployment", "", &[scaler]);
-    let inputs = autoscaler::Inputs::default();
+    let inputs = autoscaler::AutoscalerInputs::default();
     assert_eq!(autoscaler::needs("default/h", &inputs, cluster.context().view).measured_pods, None);
     let plan = autoscaler::plan("default/h", &inputs, &mut Default::default(), &cluster.context());
     assert_eq!(plan.warning, None);

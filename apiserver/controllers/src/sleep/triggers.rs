@@ -1,13 +1,14 @@
 //! Says which objects need a new plan because of a workload that sleeps.
 
-use minipod_api_types::TypedObject;
+use minipod_api_types::{TypedObject, service_traffic};
+use minipod_apiserver_ingress::ingress;
 use minipod_proto::{
     Kind, sidecars::Sidecar, sleep::AFTER, sleep_ignore::OF_SLICE, templates::SLEEPING_KINDS as KINDS, v1::Object,
 };
 use minipod_routing::{NAMESPACE, gateway_api::GROUP};
 
 use super::{services_of, workloads_of};
-use crate::{ClusterView, SharedObject, Task, owner::StoredDocument, policies::address_of_gateway};
+use crate::{ClusterView, ControllerTask, SharedObject, owner::StoredDocument, policies::address_of_gateway};
 
 /// The tasks that follow from a change of an object of this kind.
 pub(crate) fn after(
@@ -16,7 +17,7 @@ pub(crate) fn after(
     before: Option<&Object>,
     after: Option<&Object>,
     has_new_spec: bool,
-) -> Vec<Task> {
+) -> Vec<ControllerTask> {
     let states = || before.into_iter().chain(after);
     let Some(object) = states().next() else { return Vec::new() };
     let gateway_of = |node: Option<&Object>| address_of_gateway(node?.as_node()?);
@@ -24,12 +25,12 @@ pub(crate) fn after(
     match kind {
         Kind::Deployment | Kind::StatefulSet => {
             // With the same spec, both states have the same Services and ReplicaSets.
-            let sleepers = states().filter(|it| asks_for_sleep(it)).take(if has_new_spec { 2 } else { 1 });
+            let sleepers = states().filter(|state| asks_for_sleep(state)).take(if has_new_spec { 2 } else { 1 });
             for workload in sleepers.filter_map(copied) {
                 tasks.extend(
                     services_of(&workload, view)
                         .iter()
-                        .map(|service| Task::Control(Kind::Service, service.object().key())),
+                        .map(|service| ControllerTask::Control(Kind::Service, service.object().key())),
                 );
                 tasks.extend(replica_sets(&workload, view));
             }
@@ -37,7 +38,7 @@ pub(crate) fn after(
         Kind::Service if has_new_spec || before.and_then(other_proxy) != after.and_then(other_proxy) => {
             let services = states().filter_map(|state| TypedObject::of(state.clone().into()));
             for workload in services.flat_map(|service| workloads_of(&service, view)) {
-                tasks.push(Task::Control(workload.kind, workload.object.key()));
+                tasks.push(ControllerTask::Control(workload.kind, workload.object.key()));
                 tasks.extend(replica_sets(&workload, view));
             }
         }
@@ -57,6 +58,8 @@ pub(crate) fn after(
         Kind::NetworkPolicy if object.meta().namespace == NAMESPACE => tasks = ignoring_services("", view),
         Kind::NetworkPolicy => tasks = ignoring_services(&object.meta().namespace, view),
         Kind::Node if gateway_of(before) != gateway_of(after) => tasks = ignoring_services("", view),
+        // Only an Ingress of another controller keeps a workload awake.
+        Kind::Ingress if states().all(|state| is_of_gateway(state, view)) => {}
         Kind::Ingress | Kind::IngressClass => tasks = all_in(&object.meta().namespace, view),
         Kind::Custom if object.key().starts_with(GROUP) => tasks = all_in(&object.meta().namespace, view),
         _ => {}
@@ -65,15 +68,19 @@ pub(crate) fn after(
 }
 
 /// The gateway answers the ignored requests of these Services only while NetworkPolicies let it wake their workloads.
-fn ignoring_services(namespace: &str, view: &dyn ClusterView) -> Vec<Task> {
+fn ignoring_services(namespace: &str, view: &dyn ClusterView) -> Vec<ControllerTask> {
     let slices = view.list(Kind::EndpointSlice, namespace);
-    let ignoring = slices.iter().map(|it| it.meta()).filter(|meta| meta.annotations.contains_key(OF_SLICE));
+    let ignoring = slices.iter().map(|slice| slice.meta()).filter(|meta| meta.annotations.contains_key(OF_SLICE));
     let keys = ignoring.filter_map(|meta| Some(format!("{}/{}", meta.namespace, meta.controller()?.name)));
-    keys.map(|key| Task::Control(Kind::Service, key)).collect()
+    keys.map(|key| ControllerTask::Control(Kind::Service, key)).collect()
+}
+
+fn is_of_gateway(ingress: &Object, view: &dyn ClusterView) -> bool {
+    ingress::classes_in(view).serves(ingress::class(ingress).as_deref())
 }
 
 fn other_proxy(service: &Object) -> Option<&'static str> {
-    super::refusal::other_proxy(service.meta())
+    service_traffic::other_proxy(service.meta())
 }
 
 fn asks_for_sleep(workload: &Object) -> bool {
@@ -85,14 +92,17 @@ fn copied(object: &Object) -> Option<StoredDocument> {
     StoredDocument::of(SharedObject::from(object.clone()))
 }
 
-fn replica_sets(workload: &StoredDocument, view: &dyn ClusterView) -> impl Iterator<Item = Task> {
-    workload.children(view, Kind::ReplicaSet).into_iter().map(|set| Task::Control(Kind::ReplicaSet, set.key()))
+fn replica_sets(workload: &StoredDocument, view: &dyn ClusterView) -> impl Iterator<Item = ControllerTask> {
+    workload
+        .children(view, Kind::ReplicaSet)
+        .into_iter()
+        .map(|set| ControllerTask::Control(Kind::ReplicaSet, set.key()))
 }
 
 /// ReplicaSets tell their pods the ports of the Services, which may be those of a helper.
-fn with_replica_sets(mut workloads: Vec<Task>, view: &dyn ClusterView) -> Vec<Task> {
+fn with_replica_sets(mut workloads: Vec<ControllerTask>, view: &dyn ClusterView) -> Vec<ControllerTask> {
     let mut sets = Vec::new();
-    for Task::Control(kind, key) | Task::Collect(kind, key) in &workloads {
+    for ControllerTask::Control(kind, key) | ControllerTask::Collect(kind, key) in &workloads {
         if let Some(workload) = view.get(*kind, key).and_then(StoredDocument::of) {
             sets.extend(replica_sets(&workload, view));
         }
@@ -101,10 +111,10 @@ fn with_replica_sets(mut workloads: Vec<Task>, view: &dyn ClusterView) -> Vec<Ta
     workloads
 }
 
-fn all_in(namespace: &str, view: &dyn ClusterView) -> Vec<Task> {
+fn all_in(namespace: &str, view: &dyn ClusterView) -> Vec<ControllerTask> {
     let of_kind = |kind| {
-        let sleepers = view.list(kind, namespace).into_iter().filter(|it| asks_for_sleep(it));
-        sleepers.map(move |it| Task::Control(kind, it.key()))
+        let sleepers = view.asking_for_sleep(kind, namespace).into_iter();
+        sleepers.map(move |workload| ControllerTask::Control(kind, workload.key()))
     };
     KINDS.into_iter().flat_map(of_kind).collect()
 }
