@@ -13,6 +13,8 @@ pub enum Question {
     Metrics,
     /// The answer has the new lines for the file with all requests. The gateway gives each line once.
     LogLines,
+    /// The answer says why the gateway does not follow its table's file. It is empty while the gateway does.
+    Problem,
     /// The answer is an [`AccessLog`] as JSON.
     AccessLog {
         /// `NAMESPACE/NAME` of an Ingress.

@@ -9,6 +9,7 @@ use std::{
     time::Duration,
 };
 
+use minipod_component_base::lock;
 use nix::sys::inotify::{AddWatchFlags, InitFlags, Inotify};
 use tokio::{
     io::AsyncReadExt,
@@ -69,22 +70,14 @@ impl Follower {
     pub async fn follow(mut self) {
         // The file of inotify reads like a pipe, and tokio's type for other files needs unsafe code.
         let mut events = self.events.take().and_then(|events| Receiver::from_owned_fd_unchecked(events).ok());
-        let mut has_failed = false;
         loop {
             let is_renamed = wait(events.as_mut()).await;
             if is_renamed || fs::metadata(&self.file.path).is_ok_and(|file| version(&file) != self.loaded) {
                 let file = Arc::clone(&self.file);
                 // Many new certificates take a while, and this thread must go on accepting connections.
-                match spawn_blocking(move || file.load()).await.unwrap_or_else(|error| Err(error.into())) {
-                    Ok(loaded) => (self.loaded, has_failed) = (loaded, false),
-                    // The load is repeated each second, and one line is enough.
-                    Err(_) if has_failed => {}
-                    Err(error) => {
-                        has_failed = true;
-                        let file = self.file.path.display();
-                        tracing::warn!(%file, %error, "the gateway cannot read its new table, and keeps the former one");
-                    }
-                }
+                let loaded = spawn_blocking(move || file.load()).await.unwrap_or_else(|error| Err(error.into()));
+                let problem = loaded.map(|loaded| self.loaded = loaded).err();
+                *lock(&self.file.table.problem) = problem.map(|error| error.to_string()).unwrap_or_default();
             }
         }
     }

@@ -6,8 +6,9 @@ use std::sync::{
 };
 
 use http::{Request, Response, StatusCode, header};
+use minipod_component_base::lock;
 
-use crate::{lock::lock, message::hops};
+use crate::message::hops;
 
 /// The interim answers that one attempt of a request may pass on.
 const MAX_ANSWERS: usize = 8;

@@ -21,7 +21,7 @@
 //! | `report` | counters, access logs and the control socket |
 //! | `tls` | the settings of TLS in both directions |
 //! | `limits`, `alarm`, `socket` | [`Limits`], a cheap timer, and a stream with or without TLS |
-//! | `lock`, `named` | helpers for state that threads share |
+//! | `named` | a helper for state that threads share |
 #![forbid(unsafe_code)]
 
 mod accept;
@@ -34,7 +34,6 @@ mod front;
 mod guards;
 mod interim;
 mod limits;
-mod lock;
 mod lookup;
 mod message;
 mod named;

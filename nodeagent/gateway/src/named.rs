@@ -5,7 +5,7 @@ use std::{
     sync::{Arc, Mutex, Weak},
 };
 
-use crate::lock::lock;
+use minipod_component_base::lock;
 
 /// The values by their names.
 #[derive(Default)]

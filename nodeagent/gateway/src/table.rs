@@ -4,7 +4,7 @@ use std::{
     collections::HashMap,
     hash::{BuildHasher, RandomState},
     net::{IpAddr, SocketAddr},
-    sync::{Arc, PoisonError, RwLock, atomic::AtomicUsize},
+    sync::{Arc, Mutex, PoisonError, RwLock, atomic::AtomicUsize},
 };
 
 use http::HeaderValue;
@@ -12,7 +12,7 @@ use minipod_routing::{
     gateway_api::Port,
     matching::{Matcher, site_for},
     route::{Action, Route},
-    table::{self as rows, PORT_PREFIX, Row, SITE_PREFIX, Settings},
+    table::{self as rows, BACKEND_PREFIX, PORT_PREFIX, Row, SITE_PREFIX, Settings},
 };
 use ring::digest::{SHA256, digest};
 use rustls::{
@@ -31,6 +31,8 @@ pub struct CurrentTable {
     changed: Notify,
     /// Wakes all callers of [`CurrentTable::until`].
     replaced: Notify,
+    /// Why the table is older than its file; empty if it is not. The agent asks for it, because the process has no log.
+    pub problem: Mutex<String>,
 }
 
 impl CurrentTable {
@@ -187,7 +189,7 @@ impl Table {
             let line = Line { key, json, hash: self.hasher.hash_one(json) };
             if let Some(host) = key.strip_prefix(SITE_PREFIX) {
                 line.add(host, &self.sites, &mut next.sites, |row| site(row, registry));
-            } else if let Some(name) = key.strip_prefix("backend/") {
+            } else if let Some(name) = key.strip_prefix(BACKEND_PREFIX) {
                 line.add(name, &self.backends, &mut next.backends, |row| backend(row, self.backend(name)));
             } else if let Some(name) = key.strip_prefix("certificate/") {
                 line.add(name, &self.certificates, &mut next.certificates, certificate);

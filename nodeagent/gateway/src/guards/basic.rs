@@ -6,12 +6,12 @@ use std::{
 };
 
 use http::{HeaderMap, HeaderValue, StatusCode, header};
+use minipod_component_base::lock;
 use minipod_routing::route::BasicAuth;
 use ring::digest::{Context, SHA256};
 use tokio::{sync, task::spawn_blocking};
 
 use crate::{
-    lock::lock,
     message::{hashes, refusal::Refusal},
     named::Named,
 };

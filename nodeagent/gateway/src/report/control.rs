@@ -9,6 +9,7 @@ use std::{
     time::Duration,
 };
 
+use minipod_component_base::lock;
 use minipod_routing::control::Question;
 use tokio::{
     io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader},
@@ -59,6 +60,7 @@ async fn answer(mut stream: UnixStream, sources: Arc<Sources>) -> io::Result<()>
             let lost = sources.lines.lost.load(Ordering::Relaxed);
             metrics::render(&sources.registry, &sources.table.get(), connections, lost).into()
         }
+        Question::Problem => lock(&sources.table.problem).clone().into(),
         Question::LogLines => sources.lines.take(),
         Question::AccessLog { source, cursor } => serde_json::to_vec(&sources.registry.access_log(&source, &cursor))?,
     };

@@ -11,12 +11,12 @@ use std::{
 
 use http::{HeaderName, Version, header, request::Parts};
 use jiff::Timestamp;
+use minipod_component_base::lock;
 use minipod_routing::table::LogFormat;
 use percent_encoding::{AsciiSet, CONTROLS, utf8_percent_encode};
 use serde::Serialize;
 
 use super::stats::Record;
-use crate::lock::lock;
 
 /// The lines that may wait for the agent: about 20,000.
 const WAITING_BYTES: usize = 8 << 20;

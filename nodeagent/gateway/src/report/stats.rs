@@ -10,9 +10,10 @@ use std::{
     time::{Duration, SystemTime},
 };
 
+use minipod_component_base::lock;
 use minipod_routing::control::{Access, AccessLog};
 
-use crate::{lock::lock, message::refusal::Refusal, named::Named};
+use crate::{message::refusal::Refusal, named::Named};
 
 /// The upper bounds of the histogram of durations, in microseconds.
 pub const BOUNDS_US: [u64; 10] =

@@ -41,11 +41,14 @@ const CHECK_EVERY: Duration = Duration::from_secs(1);
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(5);
 /// The agent does not trust the gateway, which runs without root.
 const MAX_ANSWER_BYTES: u64 = 64 << 20;
+/// The characters of the gateway's own problem that the node's status shows.
+const PROBLEM_CHARS: usize = 200;
 
 /// The gateway of this node.
 #[derive(Debug)]
 pub struct NodeGateway {
     network: Arc<NodeNetwork>,
+    paths: Paths,
     table: Mutex<Table>,
     launcher: Mutex<Launcher>,
     changed: Notify,
@@ -58,7 +61,8 @@ impl NodeGateway {
     #[must_use]
     pub fn load(network: Arc<NodeNetwork>, paths: &Paths, launcher: Launcher) -> Self {
         let table = Mutex::new(Table::load(&paths.gateway()));
-        Self { network, table, launcher: Mutex::new(launcher), changed: Notify::new(), wants_log: Notify::new() }
+        let (paths, launcher) = (paths.clone(), Mutex::new(launcher));
+        Self { network, paths, table, launcher, changed: Notify::new(), wants_log: Notify::new() }
     }
 
     /// Takes a message of the API server. [`NodeGateway::keep`] acts on it.
@@ -117,7 +121,7 @@ impl NodeGateway {
         let follow = move || {
             let mut launcher = lock(&this.launcher);
             let outcome = match network {
-                Some(Ok(network)) => launcher.run(&network, &this.table),
+                Some(Ok(network)) => launcher.run(&network, &this.table).map(|status| this.with_own_problem(status)),
                 Some(Err(problem)) => launcher.stop(this.network.now().as_deref(), &this.table).and(Err(problem)),
                 None => return launcher.remove(this.network.now().as_deref()).err().map(not_running),
             };
@@ -125,6 +129,17 @@ impl NodeGateway {
         };
         // An error means that the agent is ending.
         tokio::task::spawn_blocking(follow).await.unwrap_or_default()
+    }
+
+    /// Adds the problem that the gateway reports, because its process has no log. This call blocks.
+    fn with_own_problem(&self, mut status: v1::NodeGateway) -> v1::NodeGateway {
+        let answer = ask_for_text(&self.paths, &Question::Problem);
+        let cause: String = answer.chars().filter(|letter| !letter.is_control()).take(PROBLEM_CHARS).collect();
+        if !cause.is_empty() {
+            let separator = if status.problem.is_empty() { "" } else { "; " };
+            status.problem += &format!("{separator}routes do not follow changes: read the new table: {cause}");
+        }
+        status
     }
 }
 
@@ -178,6 +193,11 @@ pub fn ask(paths: &Paths, question: &[u8]) -> io::Result<Vec<u8>> {
 /// The gateway's metrics in the format of Prometheus; empty if no gateway answers. This call blocks.
 #[must_use]
 pub fn metrics(paths: &Paths) -> String {
-    let question = serde_json::to_vec(&Question::Metrics).unwrap_or_default();
+    ask_for_text(paths, &Question::Metrics)
+}
+
+/// Empty if no gateway answers.
+fn ask_for_text(paths: &Paths, question: &Question) -> String {
+    let question = serde_json::to_vec(question).unwrap_or_default();
     ask(paths, &question).ok().and_then(|answer| String::from_utf8(answer).ok()).unwrap_or_default()
 }

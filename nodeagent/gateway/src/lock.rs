@@ -1,8 +1,0 @@
-//! Locks a mutex, also after a thread has panicked with it.
-
-use std::sync::{Mutex, MutexGuard, PoisonError};
-
-/// Waits for the lock.
-pub fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
-}
