@@ -1,9 +1,10 @@
-//! Turns the messages of the service Objects into the input of the write chain.
+//! Reads the messages of calls, and turns those of the service Objects into the input of the write chain.
 
 use std::sync::Arc;
 
 use minipod_apiserver_auth::Caller;
 use minipod_apiserver_storage::{error::ApiError, keys};
+use minipod_apiserver_tunnels::streams::FIRST_MESSAGE;
 use minipod_apiserver_write::request::{Operation, WriteRequest};
 use minipod_component_base::trace;
 use minipod_identity::{FIELD_MANAGER, User};
@@ -12,7 +13,16 @@ use minipod_proto::{
     v1::{Object, ResizeRequest},
     validate,
 };
-use tonic::Request;
+use tonic::{Request, Streaming};
+
+/// The first message of a stream. It is empty if the client sends none in time.
+pub async fn first_message<T: Default>(stream: &mut Streaming<T>) -> T {
+    if let Ok(Ok(Some(first))) = tokio::time::timeout(FIRST_MESSAGE, stream.message()).await {
+        first
+    } else {
+        T::default()
+    }
+}
 
 /// The facts of a write that are in the headers of its call.
 pub struct WriteParams {

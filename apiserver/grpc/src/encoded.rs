@@ -12,7 +12,7 @@ use std::{
 };
 
 use bytes::Buf;
-use minipod_apiserver_cache::wire::{Encoded, EncodedEvent, EncodedList, EncodedObject};
+use minipod_apiserver_cache::wire::{Encoded, EncodedList, EncodedObject};
 use minipod_apiserver_nodes::reports::{Inbound, InboundStream};
 use minipod_proto::v1::{
     CreateRequest, ListRequest, WatchRequest, nodes_server::NodesServer, objects_server::ObjectsServer,
@@ -23,8 +23,9 @@ use tonic::{
     body::Body,
     codec::{Codec, DecodeBuf, Decoder, EncodeBuf, Encoder},
     codegen::{BoxFuture, Service, http},
-    server::{Grpc, NamedService, ServerStreamingService, UnaryService},
+    server::{Grpc, NamedService},
 };
+use tower::service_fn;
 
 use crate::decode::WriteParams;
 use crate::{
@@ -36,25 +37,22 @@ use crate::{
 /// A codec that writes [`Encoded`] messages and reads prost messages.
 struct ReadyCodec<E, D>(PhantomData<fn() -> (E, D)>);
 
-struct ReadyEncoder<E>(PhantomData<fn() -> E>);
-struct ProstDecoder<D>(PhantomData<fn() -> D>);
-
 impl<E: Encoded, D: Message + Default + Send + 'static> Codec for ReadyCodec<E, D> {
     type Encode = E;
     type Decode = D;
-    type Encoder = ReadyEncoder<E>;
-    type Decoder = ProstDecoder<D>;
+    type Encoder = Self;
+    type Decoder = Self;
 
-    fn encoder(&mut self) -> ReadyEncoder<E> {
-        ReadyEncoder(PhantomData)
+    fn encoder(&mut self) -> Self {
+        ReadyCodec(PhantomData)
     }
 
-    fn decoder(&mut self) -> ProstDecoder<D> {
-        ProstDecoder(PhantomData)
+    fn decoder(&mut self) -> Self {
+        ReadyCodec(PhantomData)
     }
 }
 
-impl<E: Encoded> Encoder for ReadyEncoder<E> {
+impl<E: Encoded, D> Encoder for ReadyCodec<E, D> {
     type Item = E;
     type Error = Status;
 
@@ -64,7 +62,7 @@ impl<E: Encoded> Encoder for ReadyEncoder<E> {
     }
 }
 
-impl<D: Message + Default + Send + 'static> Decoder for ProstDecoder<D> {
+impl<E, D: Message + Default> Decoder for ReadyCodec<E, D> {
     type Item = D;
     type Error = Status;
 
@@ -116,42 +114,17 @@ impl NamedService for Objects {
     const NAME: &'static str = <ObjectsServer<ObjectsApi> as NamedService>::NAME;
 }
 
-struct Watch(Arc<ObjectsApi>);
-
-impl ServerStreamingService<WatchRequest> for Watch {
-    type Response = EncodedEvent;
-    type ResponseStream = EventStream;
-    type Future = BoxFuture<Response<Self::ResponseStream>, Status>;
-
-    fn call(&mut self, request: Request<WatchRequest>) -> Self::Future {
-        let api = Arc::clone(&self.0);
-        Box::pin(async move { Ok(Response::new(api.open_watch(request.into_inner()).await?)) })
-    }
+async fn watch(api: Arc<ObjectsApi>, request: Request<WatchRequest>) -> Result<Response<EventStream>, Status> {
+    Ok(Response::new(api.open_watch(request.into_inner()).await?))
 }
 
-struct List(Arc<ObjectsApi>);
-
-impl UnaryService<ListRequest> for List {
-    type Response = EncodedList;
-    type Future = BoxFuture<Response<EncodedList>, Status>;
-
-    fn call(&mut self, request: Request<ListRequest>) -> Self::Future {
-        let api = Arc::clone(&self.0);
-        Box::pin(async move { Ok(Response::new(api.page(request.into_inner()).await?)) })
-    }
+async fn list(api: Arc<ObjectsApi>, request: Request<ListRequest>) -> Result<Response<EncodedList>, Status> {
+    Ok(Response::new(api.page(request.into_inner()).await?))
 }
 
-struct Create(Arc<ObjectsApi>);
-
-impl UnaryService<CreateRequest> for Create {
-    type Response = EncodedObject;
-    type Future = BoxFuture<Response<EncodedObject>, Status>;
-
-    fn call(&mut self, request: Request<CreateRequest>) -> Self::Future {
-        let api = Arc::clone(&self.0);
-        let params = WriteParams::of(&request);
-        Box::pin(async move { Ok(Response::new(api.create_encoded(request.into_inner(), &params).await?)) })
-    }
+async fn create(api: Arc<ObjectsApi>, request: Request<CreateRequest>) -> Result<Response<EncodedObject>, Status> {
+    let params = WriteParams::of(&request);
+    Ok(Response::new(api.create_encoded(request.into_inner(), &params).await?))
 }
 
 impl Service<http::Request<Body>> for Objects {
@@ -164,17 +137,18 @@ impl Service<http::Request<Body>> for Objects {
     }
 
     fn call(&mut self, request: http::Request<Body>) -> Self::Future {
+        let api = Arc::clone(&self.api);
         match request.uri().path() {
             "/minipod.v1.Objects/Watch" => {
-                let method = Watch(Arc::clone(&self.api));
+                let method = service_fn(move |call| watch(Arc::clone(&api), call));
                 Box::pin(async move { Ok(grpc().server_streaming(method, request).await) })
             }
             "/minipod.v1.Objects/Create" => {
-                let method = Create(Arc::clone(&self.api));
+                let method = service_fn(move |call| create(Arc::clone(&api), call));
                 Box::pin(async move { Ok(grpc().unary(method, request).await) })
             }
             "/minipod.v1.Objects/List" => {
-                let method = List(Arc::clone(&self.api));
+                let method = service_fn(move |call| list(Arc::clone(&api), call));
                 Box::pin(async move { Ok(grpc().unary(method, request).await) })
             }
             _ => self.rest.call(request),

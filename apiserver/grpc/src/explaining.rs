@@ -6,7 +6,7 @@
 use std::{
     collections::HashMap,
     sync::{
-        Arc, Mutex, MutexGuard, PoisonError,
+        Arc, Mutex,
         atomic::{AtomicU64, Ordering},
     },
     time::Duration,
@@ -14,7 +14,7 @@ use std::{
 
 use minipod_apiserver_storage::{error::ApiError, keys};
 use minipod_apiserver_write::chain::WriteChain;
-use minipod_component_base::grpc_service;
+use minipod_component_base::{grpc_service, lock};
 use minipod_proto::{
     Kind, Resource,
     v1::{
@@ -28,8 +28,8 @@ use tokio::sync::{mpsc, oneshot};
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Code, Request, Response, Status, Streaming};
 
-/// Time limit for the first message (hello) of a scheduler.
-const HELLO_TIMEOUT: Duration = Duration::from_secs(10);
+use crate::decode::first_message;
+
 /// Time limit for a scheduler's answer. A scheduler that does not answer may be stopped, so the question then goes to
 /// another scheduler of the same name.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(4);
@@ -64,17 +64,13 @@ struct Scheduler {
 }
 
 impl Schedulers {
-    fn lock(&self) -> MutexGuard<'_, HashMap<u64, Scheduler>> {
-        self.streams.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     fn id(&self) -> u64 {
         self.ids.fetch_add(1, Ordering::Relaxed) + 1
     }
 
     fn join(&self, name: String) -> Result<(u64, mpsc::Receiver<Result<SchedulerQuestion, Status>>), ApiError> {
         let (questions, receiver) = mpsc::channel(MAX_QUEUED_QUESTIONS);
-        let (stream, mut streams) = (self.id(), self.lock());
+        let (stream, mut streams) = (self.id(), lock(&self.streams));
         if streams.len() >= STREAMS {
             return Err(ApiError::TooLarge(format!("{STREAMS} schedulers have streams here already")));
         }
@@ -84,7 +80,7 @@ impl Schedulers {
 
     /// Passes an answer to its caller, if the caller still waits.
     fn deliver(&self, stream: u64, id: u64, message: Message) {
-        let waiting = self.lock().get_mut(&stream).and_then(|scheduler| scheduler.waiting.remove(&id));
+        let waiting = lock(&self.streams).get_mut(&stream).and_then(|scheduler| scheduler.waiting.remove(&id));
         if let Some(waiting) = waiting {
             let _ = waiting.send(message);
         }
@@ -92,7 +88,7 @@ impl Schedulers {
 
     /// Streams of the schedulers with this name. The newest comes first, because it is the most likely to work.
     fn named(&self, name: &str) -> Vec<u64> {
-        let streams = self.lock();
+        let streams = lock(&self.streams);
         let mut all: Vec<u64> =
             streams.iter().filter(|(_, scheduler)| scheduler.name == name).map(|(stream, _)| *stream).collect();
         all.sort_unstable_by_key(|stream| std::cmp::Reverse(*stream));
@@ -104,14 +100,14 @@ impl Schedulers {
         let id = self.id();
         let (sender, answer) = oneshot::channel();
         {
-            let mut streams = self.lock();
+            let mut streams = lock(&self.streams);
             let scheduler = streams.get_mut(&stream)?;
             let question = SchedulerQuestion { id, question: Some(question) };
             scheduler.questions.try_send(Ok(question)).ok()?;
             scheduler.waiting.insert(id, sender);
         }
         let answer = tokio::time::timeout(ANSWER_TIMEOUT, answer).await;
-        if let Some(scheduler) = self.lock().get_mut(&stream) {
+        if let Some(scheduler) = lock(&self.streams).get_mut(&stream) {
             scheduler.waiting.remove(&id);
         }
         answer.ok()?.ok()
@@ -149,7 +145,7 @@ struct StreamGuard {
 
 impl Drop for StreamGuard {
     fn drop(&mut self) {
-        self.schedulers.lock().remove(&self.stream);
+        lock(&self.schedulers.streams).remove(&self.stream);
     }
 }
 
@@ -238,8 +234,7 @@ impl ExplainingApi {
 
     async fn answer(&self, request: Request<Streaming<SchedulerMessage>>) -> Result<Response<AnswerStream>, Status> {
         let mut inbound = request.into_inner();
-        let first = tokio::time::timeout(HELLO_TIMEOUT, inbound.message()).await;
-        let Ok(Ok(Some(SchedulerMessage { message: Some(Message::Hello(hello)), .. }))) = first else {
+        let Some(Message::Hello(hello)) = first_message(&mut inbound).await.message else {
             return Err(ApiError::Invalid("message: a scheduler's stream begins with hello".into()).into());
         };
         let (stream, receiver) = self.schedulers.join(hello.name)?;

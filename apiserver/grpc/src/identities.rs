@@ -4,7 +4,7 @@
 use std::{sync::Arc, time::Duration};
 
 use minipod_apiserver_auth::{
-    Access, Caller, Peer,
+    Caller, Peer,
     join_tokens::{Daemon, TokenRecord, USED},
     reviews::Review,
     tokens::WantedToken,
@@ -14,7 +14,7 @@ use minipod_apiserver_members::Members;
 use minipod_apiserver_pki::{Pki, PkiSlot};
 use minipod_apiserver_storage::{Guard, Item, Outcome, Write, error::ApiError, keys};
 use minipod_apiserver_tunnels::{servers::secure_addresses, sessions::Identity};
-use minipod_apiserver_write::{chain::WriteChain, registry::Registry};
+use minipod_apiserver_write::chain::WriteChain;
 use minipod_component_base::grpc_service;
 use minipod_identity::{
     User,
@@ -54,8 +54,6 @@ const KEY_TIMEOUT: Duration = Duration::from_secs(1);
 /// The service Identities.
 pub struct IdentitiesApi {
     chain: Arc<WriteChain>,
-    registry: Arc<Registry>,
-    access: Arc<Access>,
     pki: PkiSlot,
     own: Identity,
     members: Members,
@@ -64,14 +62,7 @@ pub struct IdentitiesApi {
 impl IdentitiesApi {
     /// Makes the service. `own` is the identity of this API server.
     pub fn new(chain: Arc<WriteChain>, pki: PkiSlot, own: Identity, members: Members) -> Self {
-        IdentitiesApi {
-            registry: Arc::clone(&chain.registry),
-            access: Arc::clone(&chain.access),
-            chain,
-            pki,
-            own,
-            members,
-        }
+        IdentitiesApi { chain, pki, own, members }
     }
 
     fn pki(&self) -> Result<Arc<Pki>, Status> {
@@ -80,7 +71,7 @@ impl IdentitiesApi {
 
     /// The addresses of the secure ports of all API servers, this one first.
     fn servers(&self) -> Result<Vec<String>, Status> {
-        let found = secure_addresses(&self.own, &self.registry.cache);
+        let found = secure_addresses(&self.own, &self.chain.registry.cache);
         if found.is_empty() {
             return Err(Status::failed_precondition("no API server has a secure port: --secure-listen is off"));
         }
@@ -90,9 +81,9 @@ impl IdentitiesApi {
     /// Checks a join token and returns the daemon that it is for. This does not count as a use of the token.
     async fn examine_token(&self, token: &str) -> Result<JoinResponse, Status> {
         let token: BootstrapToken = token.parse().map_err(|error| refused(&error))?;
-        let (stored, _) = self.registry.storage.get(keys::join_token(&token.id)).await.map_err(ApiError::from)?;
+        let (stored, _) = self.chain.registry.storage.get(keys::join_token(&token.id)).await.map_err(ApiError::from)?;
         let (record, _) = stored.as_ref().map_or_else(Default::default, decoded);
-        let daemon = record.check(&token, self.registry.now().seconds).map_err(|why| refused(&why))?;
+        let daemon = record.check(&token, self.chain.registry.now().seconds).map_err(|why| refused(&why))?;
         let no_member_reason = self.members.growth().err().unwrap_or_default().to_owned();
         Ok(JoinResponse { daemon: daemon.name().to_owned(), no_member_reason, ..JoinResponse::default() })
     }
@@ -104,13 +95,14 @@ impl IdentitiesApi {
         if request.machine.is_empty() || request.machine.len() > 64 {
             return Err(Status::invalid_argument("machine: want an id of 1 to 64 characters"));
         }
-        let storage = &self.registry.storage;
+        let storage = &self.chain.registry.storage;
         let key = keys::join_token(&token.id);
         for _ in 0..ATTEMPTS {
             let (stored, _) = storage.get(key.clone()).await.map_err(ApiError::from)?;
             let (mut record, revision) = stored.as_ref().map_or_else(Default::default, decoded);
-            let (daemon, changed) =
-                record.take(&token, &request.machine, self.registry.now().seconds).map_err(|why| refused(&why))?;
+            let (daemon, changed) = record
+                .take(&token, &request.machine, self.chain.registry.now().seconds)
+                .map_err(|why| refused(&why))?;
             let mut guards = vec![Guard::new(key.clone(), revision)];
             let mut writes = vec![Write::Put(key.clone(), record.encode_to_vec())];
             let certificate = match daemon {
@@ -137,7 +129,7 @@ impl IdentitiesApi {
     async fn claim_node(&self, request: &JoinRequest, is_repeated: bool) -> Result<(NodeIdentity, Guard), Status> {
         let JoinRequest { name: node, machine, .. } = request;
         keys::object_key(Kind::Node, "", node)?;
-        let (mut record, unchanged) = NodeIdentity::read(&self.registry.storage, node).await?;
+        let (mut record, unchanged) = NodeIdentity::read(&self.chain.registry.storage, node).await?;
         if record.machine != *machine && !record.machine.is_empty() {
             return Err(Status::already_exists(format!(
                 "another machine is node {node} already; choose another --name, or remove the old node first: \
@@ -164,7 +156,7 @@ impl IdentitiesApi {
         tokio::time::timeout(KEY_TIMEOUT, self.pki.wait()).await.map_err(no_key)?;
         let objects = self.chain.token_objects_of(pod).await?;
         let audiences = Some(audience).filter(|audience| !audience.is_empty()).into_iter().collect();
-        self.access.make_token(WantedToken { objects, audiences, seconds })
+        self.chain.access.make_token(WantedToken { objects, audiences, seconds })
     }
 }
 
@@ -207,7 +199,7 @@ impl IdentitiesApi {
         let user = if request.user.is_empty() {
             caller.user
         } else {
-            self.access.check(&caller.user, &[Review::SubjectAccess.right()])?;
+            self.chain.access.check(&caller.user, &[Review::SubjectAccess.right()])?;
             Arc::new(User::new(request.user, request.groups))
         };
         let question = Question {
@@ -219,7 +211,7 @@ impl IdentitiesApi {
             namespace: &request.namespace,
             name: &request.name,
         };
-        Ok(Response::new(match self.access.authorize(&question) {
+        Ok(Response::new(match self.chain.access.authorize(&question) {
             Decision::Allowed => CanIResponse { allowed: true, reason: String::new() },
             Decision::Denied { reason } => CanIResponse { allowed: false, reason },
         }))
@@ -239,10 +231,10 @@ impl IdentitiesApi {
         };
         // Read the store if the cache lacks the pod: the agent may know the pod from an API server whose cache is
         // ahead.
-        let pod = match self.registry.cache.get(Kind::Pod, &key).filter(|entry| is_requested_pod(entry)) {
+        let pod = match self.chain.registry.cache.get(Kind::Pod, &key).filter(|entry| is_requested_pod(entry)) {
             Some(known) => known,
             None => {
-                let read = self.registry.read(Kind::Pod, &key).await?.filter(is_requested_pod);
+                let read = self.chain.registry.read(Kind::Pod, &key).await?.filter(is_requested_pod);
                 Arc::new(
                     read.ok_or_else(|| Status::not_found(format!("node {node:?} has no pod {key} with uid {uid:?}")))?,
                 )
@@ -265,7 +257,7 @@ impl IdentitiesApi {
         request: Request<ReviewTokenRequest>,
     ) -> Result<Response<ReviewTokenResponse>, Status> {
         let ReviewTokenRequest { token, audiences } = request.into_inner();
-        Ok(Response::new(self.access.review_token(&token, audiences).await))
+        Ok(Response::new(self.chain.access.review_token(&token, audiences).await))
     }
 
     async fn create_join_token(
@@ -287,12 +279,13 @@ impl IdentitiesApi {
             fingerprint(pki.authority.certificate()).map_err(|error| Status::internal(error.to_string()))?;
         let bootstrap = BootstrapToken::generate().ok_or_else(|| Status::internal("the system has no randomness"))?;
         let valid = if valid_seconds == 0 { DAY_S } else { valid_seconds };
-        let now = self.registry.now();
+        let now = self.chain.registry.now();
         let expires = now.plus_seconds(valid);
         let record = TokenRecord::new(&bootstrap, daemon, now.seconds, expires.seconds, uses.max(1));
         let key = keys::join_token(&bootstrap.id);
         let write = Write::Put(key.clone(), record.encode_to_vec());
-        let written = self.registry.storage.txn(vec![Guard::new(key, 0)], vec![write]).await.map_err(ApiError::from)?;
+        let written =
+            self.chain.registry.storage.txn(vec![Guard::new(key, 0)], vec![write]).await.map_err(ApiError::from)?;
         if let Outcome::Lost { .. } = written {
             return Err(Status::unavailable("another token has the same id; try again"));
         }
@@ -305,7 +298,7 @@ impl IdentitiesApi {
         _: Request<ListJoinTokensRequest>,
     ) -> Result<Response<ListJoinTokensResponse>, Status> {
         let prefix = keys::join_token_prefix();
-        let (items, _) = self.registry.storage.all(&prefix, 0).await.map_err(ApiError::from)?;
+        let (items, _) = self.chain.registry.storage.all(&prefix, 0).await.map_err(ApiError::from)?;
         let info = |item: &Item| {
             let record = decoded(item).0;
             let id = String::from_utf8_lossy(item.key.strip_prefix(prefix.as_bytes()).unwrap_or_default()).into_owned();
@@ -324,11 +317,11 @@ impl IdentitiesApi {
         let given = request.into_inner().id;
         let id = given.split('.').next().unwrap_or_default();
         keys::check_name("id", id)?;
-        let (stored, _) = self.registry.storage.get(keys::join_token(id)).await.map_err(ApiError::from)?;
+        let (stored, _) = self.chain.registry.storage.get(keys::join_token(id)).await.map_err(ApiError::from)?;
         if stored.is_none() {
             return Err(Status::not_found(format!("there is no join token {id:?}; see: minictl token list")));
         }
-        self.registry.storage.put(vec![Write::Delete(keys::join_token(id))]).await.map_err(ApiError::from)?;
+        self.chain.registry.storage.put(vec![Write::Delete(keys::join_token(id))]).await.map_err(ApiError::from)?;
         Ok(Response::new(DeleteJoinTokenResponse {}))
     }
 
@@ -363,6 +356,6 @@ impl IdentitiesApi {
         let shown = shown.ok_or_else(|| Status::unauthenticated("a renewal needs the present certificate"))?;
         let pki = self.pki()?;
         let signing = Signing { authority: &pki.authority, request: &request.get_ref().signing_request };
-        Ok(Response::new(with_authority(signing.renew(&self.registry, shown).await?, &pki)))
+        Ok(Response::new(with_authority(signing.renew(&self.chain.registry, shown).await?, &pki)))
     }
 }

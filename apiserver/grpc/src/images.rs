@@ -5,9 +5,8 @@ use std::{sync::Arc, time::Duration};
 
 use bytes::Bytes;
 use futures_util::future::join_all;
-use minipod_apiserver_cache::Filter;
 use minipod_apiserver_storage::{error::ApiError, keys};
-use minipod_apiserver_tunnels::streams::{FIRST_MESSAGE, READY, pump_data};
+use minipod_apiserver_tunnels::streams::{READY, pump_data};
 use minipod_apiserver_tunnels::{Tunnel, Tunnels, frame};
 use minipod_apiserver_write::registry::Registry;
 use minipod_component_base::grpc_service;
@@ -20,9 +19,11 @@ use minipod_proto::{
         open_stream::Request as RequestKind, tunnel_frame::Frame,
     },
 };
-use tokio::sync::mpsc;
+use tokio::{sync::mpsc, time::error::Elapsed};
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Code, Request, Response, Status, Streaming};
+
+use crate::decode::first_message;
 
 /// Time limit for a node to unpack an image: up to 128 GiB, at some 100 MB/s. If the node is gone, its connection
 /// breaks much earlier.
@@ -49,14 +50,12 @@ impl ImagesApi {
     fn ready_nodes(&self, wanted: &[String]) -> Result<Vec<String>, ApiError> {
         if !wanted.is_empty() {
             wanted.iter().try_for_each(|node| keys::check_name("nodes", node))?;
-            for node in wanted {
-                if self.registry.cache.get(Kind::Node, node).is_none() {
-                    return Err(ApiError::NotFound { kind: Kind::Node, key: node.clone() });
-                }
+            if let Some(missing) = wanted.iter().find(|node| !self.registry.cache.has(Kind::Node, node)) {
+                return Err(ApiError::NotFound { kind: Kind::Node, key: missing.clone() });
             }
             return Ok(wanted.to_vec());
         }
-        let (nodes, _) = self.registry.cache.list(Kind::Node, &Filter::everything(Kind::Node)?);
+        let nodes = self.registry.cache.all(Kind::Node);
         let ready = nodes.iter().filter(|entry| entry.object.as_node().is_some_and(|node| node.is_ready()));
         let ready: Vec<String> = ready.map(|entry| entry.key.clone()).collect();
         if ready.is_empty() {
@@ -79,9 +78,7 @@ impl ImagesApi {
             }
         };
         // The time limit is long, because the node reads all layers once before it sends anything.
-        let first = tokio::time::timeout(UNPACK_TIMEOUT, first).await;
-        let late = |_| Status::deadline_exceeded(format!("nothing came within {} s", UNPACK_TIMEOUT.as_secs()));
-        let first = first.map_err(late)??;
+        let first = tokio::time::timeout(UNPACK_TIMEOUT, first).await.map_err(silent)??;
         Ok((tunnel, first))
     }
 
@@ -124,10 +121,8 @@ grpc_service! {
 impl ImagesApi {
     async fn load(&self, request: Request<Streaming<ImageLoadRequest>>) -> Result<Response<ImageLoadSummary>, Status> {
         let mut inbound = request.into_inner();
-        let first = tokio::time::timeout(FIRST_MESSAGE, inbound.message()).await;
-        let start: ImageLoadStart = match first {
-            Ok(Ok(Some(ImageLoadRequest { message: Some(image_load_request::Message::Start(start)) }))) => start,
-            _ => return Err(ApiError::Invalid("message: a load begins with start".into()).into()),
+        let Some(image_load_request::Message::Start(start)) = first_message(&mut inbound).await.message else {
+            return Err(ApiError::Invalid("message: a load begins with start".into()).into());
         };
         let nodes = self.ready_nodes(&start.nodes)?;
         let (mut senders, mut loads) = (Vec::new(), Vec::new());
@@ -196,7 +191,7 @@ impl ImagesApi {
             (image, several) if several.is_empty() => (image, several),
             (image, mut several) if image.is_empty() && several.len() == 1 => (several.remove(0), Vec::new()),
             (image, several) => {
-                (String::new(), [image].into_iter().filter(|one| !one.is_empty()).chain(several).collect())
+                (String::new(), [image].into_iter().filter(|name| !name.is_empty()).chain(several).collect())
             }
         };
         if several.iter().any(String::is_empty) || (image.is_empty() && several.is_empty()) {
@@ -309,10 +304,9 @@ async fn pull_one(
 ) -> Result<ImageInfo, Status> {
     let mut tunnel = tunnels.open(node, node_request, "").await?;
     loop {
-        let late = |_| Status::deadline_exceeded(format!("nothing came within {} s", UNPACK_TIMEOUT.as_secs()));
         let frame = tokio::select! {
             // Cancel safe: if the other arm completes first, the function returns and drops the tunnel.
-            frame = tokio::time::timeout(UNPACK_TIMEOUT, tunnel.next()) => frame.map_err(late)??,
+            frame = tokio::time::timeout(UNPACK_TIMEOUT, tunnel.next()) => frame.map_err(silent)??,
             () = out.closed() => return Err(Status::cancelled("the user is gone")),
         };
         match frame {
@@ -329,6 +323,10 @@ async fn pull_one(
             None => return Err(ended_early(node)),
         }
     }
+}
+
+fn silent(_: Elapsed) -> Status {
+    Status::deadline_exceeded(format!("nothing came within {} s", UNPACK_TIMEOUT.as_secs()))
 }
 
 fn ended_early(node: &str) -> Status {

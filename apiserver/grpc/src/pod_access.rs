@@ -3,14 +3,14 @@
 use minipod_apiserver_auth::Caller;
 use minipod_apiserver_nodes::pod_streams::{Detach, Outputs, PodStreams};
 use minipod_apiserver_storage::error::ApiError;
-use minipod_apiserver_tunnels::streams::FIRST_MESSAGE;
 use minipod_component_base::grpc_service;
 use minipod_proto::v1::{
-    AttachStart, CopyFrame, CopyStart, ExecFrame, ExecStart, LogChunk, LogsRequest, PortFrame, PortStart, copy_frame,
-    exec_frame, pod_access_server, port_frame,
+    CopyFrame, ExecFrame, LogChunk, LogsRequest, PortFrame, copy_frame, exec_frame, pod_access_server, port_frame,
 };
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Request, Response, Status, Streaming};
+
+use crate::decode::first_message;
 
 /// The service PodAccess.
 pub struct PodAccessApi(pub PodStreams);
@@ -44,10 +44,8 @@ impl PodAccessApi {
 
     async fn exec(&self, request: Request<Streaming<ExecFrame>>) -> Result<Response<ExecStream>, Status> {
         let (user, mut inbound) = (Caller::of(&request).user, request.into_inner());
-        let first = tokio::time::timeout(FIRST_MESSAGE, inbound.message()).await;
-        let start: ExecStart = match first {
-            Ok(Ok(Some(ExecFrame { frame: Some(exec_frame::Frame::Start(start)) }))) => start,
-            _ => return Err(ApiError::Invalid("frame: an exec begins with start".into()).into()),
+        let Some(exec_frame::Frame::Start(start)) = first_message(&mut inbound).await.frame else {
+            return Err(ApiError::Invalid("frame: an exec begins with start".into()).into());
         };
         let outputs = Outputs::all(start.tty);
         Ok(Response::new(self.0.open_exec(&user, start, outputs, inbound).await?))
@@ -55,10 +53,8 @@ impl PodAccessApi {
 
     async fn attach(&self, request: Request<Streaming<ExecFrame>>) -> Result<Response<AttachStream>, Status> {
         let (user, mut inbound) = (Caller::of(&request).user, request.into_inner());
-        let first = tokio::time::timeout(FIRST_MESSAGE, inbound.message()).await;
-        let start: AttachStart = match first {
-            Ok(Ok(Some(ExecFrame { frame: Some(exec_frame::Frame::Attach(start)) }))) => start,
-            _ => return Err(ApiError::Invalid("frame: an attach begins with attach".into()).into()),
+        let Some(exec_frame::Frame::Attach(start)) = first_message(&mut inbound).await.frame else {
+            return Err(ApiError::Invalid("frame: an attach begins with attach".into()).into());
         };
         let outputs = Outputs::all(start.size.is_some());
         Ok(Response::new(self.0.open_attach(&user, start, outputs, Detach::Never, inbound).await?))
@@ -66,10 +62,8 @@ impl PodAccessApi {
 
     async fn copy(&self, request: Request<Streaming<CopyFrame>>) -> Result<Response<CopyStream>, Status> {
         let (user, mut inbound) = (Caller::of(&request).user, request.into_inner());
-        let first = tokio::time::timeout(FIRST_MESSAGE, inbound.message()).await;
-        let start: CopyStart = match first {
-            Ok(Ok(Some(CopyFrame { frame: Some(copy_frame::Frame::Start(start)) }))) => start,
-            _ => return Err(ApiError::Invalid("frame: a copy begins with start".into()).into()),
+        let Some(copy_frame::Frame::Start(start)) = first_message(&mut inbound).await.frame else {
+            return Err(ApiError::Invalid("frame: a copy begins with start".into()).into());
         };
         Ok(Response::new(self.0.open_copy(&user, start, inbound).await?))
     }
@@ -79,10 +73,8 @@ impl PodAccessApi {
         request: Request<Streaming<PortFrame>>,
     ) -> Result<Response<PortForwardStream>, Status> {
         let (user, mut inbound) = (Caller::of(&request).user, request.into_inner());
-        let first = tokio::time::timeout(FIRST_MESSAGE, inbound.message()).await;
-        let start: PortStart = match first {
-            Ok(Ok(Some(PortFrame { frame: Some(port_frame::Frame::Start(start)) }))) => start,
-            _ => return Err(ApiError::Invalid("frame: a connection begins with start".into()).into()),
+        let Some(port_frame::Frame::Start(start)) = first_message(&mut inbound).await.frame else {
+            return Err(ApiError::Invalid("frame: a connection begins with start".into()).into());
         };
         Ok(Response::new(self.0.open_port(&user, start, inbound).await?))
     }

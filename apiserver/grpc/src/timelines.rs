@@ -15,9 +15,7 @@ use minipod_component_base::grpc_service;
 use minipod_decisions::sleep::name_client;
 use minipod_proto::{
     Kind,
-    v1::{
-        PodStage, PodUse, PodUseRequest, Timeline, TimelineRequest, open_stream, timelines_server, tunnel_frame::Frame,
-    },
+    v1::{PodUse, PodUseRequest, Timeline, TimelineRequest, open_stream, timelines_server, tunnel_frame::Frame},
 };
 use tonic::{Code, Request, Response, Status};
 
@@ -39,9 +37,8 @@ impl TimelinesApi {
 
     async fn timeline(&self, request: TimelineRequest) -> Result<Timeline, ApiError> {
         let key = keys::object_key(Kind::Pod, &request.namespace, &request.pod)?;
-        let Registry { cache, storage, .. } = &*self.registry;
-        cache.reach(storage.revision().await?).await?;
-        let entry = cache.get(Kind::Pod, &key).ok_or(ApiError::NotFound { kind: Kind::Pod, key })?;
+        self.registry.catch_up().await?;
+        let entry = self.registry.cache.get(Kind::Pod, &key).ok_or(ApiError::NotFound { kind: Kind::Pod, key })?;
         let uid = &entry.object.meta().uid;
         if !request.uid.is_empty() && request.uid != *uid {
             let key = &entry.key;
@@ -53,7 +50,8 @@ impl TimelinesApi {
         if node.is_empty() {
             return Ok(timeline);
         }
-        match answer_of(node, "stages", self.stages(node, request, uid)).await {
+        let stages_in = |frame| if let Frame::Timeline(found) = frame { Some(found.stages) } else { None };
+        match self.ask(node, open_stream::Request::Timeline(request), uid, "stages", stages_in).await {
             Ok(stages) => timeline.stages = stages,
             Err(problem) => timeline.node_problem = problem,
         }
@@ -68,43 +66,39 @@ impl TimelinesApi {
         if node.is_empty() {
             return Ok(PodUse::default());
         }
-        let ask = async {
-            let mut tunnel = self.tunnels.open(node, open_stream::Request::PodUse(request), &meta.uid).await?;
-            let mut found = PodUse::default();
-            while let Some(frame) = tunnel.next().await? {
-                if let Frame::PodUse(answer) = frame {
-                    found = answer;
-                }
-            }
-            Ok(found)
-        };
-        let answer = answer_of(node, "clients", ask).await;
+        let use_in = |frame| if let Frame::PodUse(found) = frame { Some(found) } else { None };
+        let answer = self.ask(node, open_stream::Request::PodUse(request), &meta.uid, "clients", use_in).await;
         let mut found = answer.unwrap_or_else(|node_problem| PodUse { node_problem, ..PodUse::default() });
         found.clients.iter_mut().for_each(|client| name_client(client, &meta.namespace, cache));
         Ok(found)
     }
 
-    async fn stages(&self, node: &str, request: TimelineRequest, uid: &str) -> Result<Vec<PodStage>, Status> {
-        let mut tunnel = self.tunnels.open(node, open_stream::Request::Timeline(request), uid).await?;
-        let mut stages = Vec::new();
-        while let Some(frame) = tunnel.next().await? {
-            if let Frame::Timeline(timeline) = frame {
-                stages = timeline.stages;
+    /// Asks the agent about its `records` of a pod. `answer_in` finds the answer in a frame. The error is a sentence
+    /// for the user.
+    async fn ask<T: Default>(
+        &self,
+        node: &str,
+        question: open_stream::Request,
+        uid: &str,
+        records: &str,
+        answer_in: fn(Frame) -> Option<T>,
+    ) -> Result<T, String> {
+        let ask = async {
+            let mut tunnel = self.tunnels.open(node, question, uid).await?;
+            let mut answer = None;
+            while let Some(frame) = tunnel.next().await? {
+                answer = answer_in(frame).or(answer);
             }
+            Ok::<_, Status>(answer.unwrap_or_default())
+        };
+        match tokio::time::timeout(NODE_TIMEOUT, ask).await {
+            Ok(Ok(answer)) => Ok(answer),
+            Ok(Err(status)) if status.code() == Code::Unimplemented => {
+                Err(format!("the agent of node {node} is too old to record {records}"))
+            }
+            Ok(Err(status)) => Err(status.message().to_owned()),
+            Err(_) => Err(format!("node {node} did not answer within {} s", NODE_TIMEOUT.as_secs())),
         }
-        Ok(stages)
-    }
-}
-
-/// Waits for the agent's answer about its `records`. The error is a sentence for the user.
-async fn answer_of<T>(node: &str, records: &str, ask: impl Future<Output = Result<T, Status>>) -> Result<T, String> {
-    match tokio::time::timeout(NODE_TIMEOUT, ask).await {
-        Ok(Ok(answer)) => Ok(answer),
-        Ok(Err(status)) if status.code() == Code::Unimplemented => {
-            Err(format!("the agent of node {node} is too old to record {records}"))
-        }
-        Ok(Err(status)) => Err(status.message().to_owned()),
-        Err(_) => Err(format!("node {node} did not answer within {} s", NODE_TIMEOUT.as_secs())),
     }
 }
 
