@@ -1,6 +1,6 @@
 //! Objects that the store keeps as JSON instead of as a protobuf message of their own, such as Roles and Leases. A
 //! [`Document`] has apiVersion, kind and metadata as fields, and the rest of the object as JSON text in `content`. A
-//! program reads a document into a type of its own, with [`Document::read`].
+//! client reads a document into any type with the same JSON form, with [`Document::read`].
 
 use std::{cell::Cell, sync::LazyLock};
 

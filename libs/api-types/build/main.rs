@@ -3,6 +3,9 @@
 mod choices;
 #[path = "../../kube-schema/build/definitions.rs"]
 mod definitions;
+#[path = "../../kube-schema/src/facts.rs"]
+#[allow(dead_code, reason = "no type depends on whether a field is required")]
+mod facts;
 #[path = "../../kube-schema/src/json_names.rs"]
 mod json_names;
 mod model;

@@ -4,8 +4,9 @@ use std::collections::{BTreeMap, HashMap};
 
 use prost_types::{DescriptorProto, FieldDescriptorProto, FileDescriptorProto};
 
-use crate::choices::{AS_JSON, ENUMS, KINDS, OF_PROTO, ONLY_FIELDS, REQUIRED, TYPE_NAMES};
+use crate::choices::{AS_JSON, ENUMS, KINDS, OF_PROTO, ONLY_FIELDS, REQUIRED, SAME_TYPE, TYPE_NAMES};
 use crate::definitions::{Failure, shape_and_value};
+use crate::facts::{FieldFacts, name_in_facts, read_facts};
 use crate::json_names::{INLINE, RENAMED};
 
 /// The types by their Rust names.
@@ -40,26 +41,18 @@ pub struct Enum {
     pub default: String,
 }
 
-/// A field's line in `facts.txt`.
-#[derive(Clone, Copy, Default)]
-struct Facts<'a> {
-    keeps_zero: bool,
-    default: &'a str,
-    allowed: &'a str,
-}
-
 struct Builder<'a> {
     messages: HashMap<String, &'a DescriptorProto>,
-    facts: HashMap<(&'a str, &'a str), Facts<'a>>,
+    facts: HashMap<(&'a str, &'a str), FieldFacts>,
     model: Model,
 }
 
 impl Model {
-    pub fn of(files: &[FileDescriptorProto], facts: &str) -> Result<Model, Failure> {
+    pub fn of(files: &[FileDescriptorProto], facts: &'static str) -> Result<Model, Failure> {
         let mut messages = HashMap::new();
         for file in files {
             for message in &file.message_type {
-                messages.insert(short(&format!("{}.{}", file.package(), message.name())).to_owned(), message);
+                messages.insert(name_in_facts(&format!("{}.{}", file.package(), message.name())).to_owned(), message);
             }
         }
         let mut builder = Builder { messages, facts: facts.lines().map(read_facts).collect(), model: Model::default() };
@@ -76,6 +69,7 @@ impl Model {
 impl Builder<'_> {
     /// Returns the name of the struct.
     fn add_struct(&mut self, message: &str) -> Result<String, Failure> {
+        let message = look_up(&SAME_TYPE, message).unwrap_or(message);
         let name = look_up(&TYPE_NAMES, message).unwrap_or(last_part(message)).to_owned();
         match self.model.structs.get(&name) {
             Some(known) if known.message == message => return Ok(name),
@@ -95,7 +89,7 @@ impl Builder<'_> {
         let only = look_up(&ONLY_FIELDS, last_part(source));
         for field in &descriptor.field {
             if INLINE.contains(&field.name()) && !field.type_name().is_empty() {
-                self.add_members(short(field.type_name()), owner, name, members)?;
+                self.add_members(name_in_facts(field.type_name()), owner, name, members)?;
             } else if field.name() != "metadata"
                 && only.is_none_or(|only| only.split(' ').any(|kept| kept == field.name()))
             {
@@ -119,7 +113,7 @@ impl Builder<'_> {
         // In Go, such a field is a pointer: 0, false or the empty string differs from its absence.
         let is_pointer = facts.keeps_zero && !["0", "false", "\"\""].contains(&facts.default) && !is_needed;
         let (shape, value) = shape_and_value(descriptor, field);
-        let message = short(value);
+        let message = name_in_facts(value);
         let (single, is_optional) = match last_part(value) {
             "string" if let Some(name) = self.add_enum(&path, facts)? => (name.to_owned(), false),
             "string" | "bytes" => ("String".to_owned(), is_pointer),
@@ -141,7 +135,7 @@ impl Builder<'_> {
     }
 
     /// The name of a field's enum, if it has one.
-    fn add_enum(&mut self, path: &str, facts: Facts) -> Result<Option<&'static str>, Failure> {
+    fn add_enum(&mut self, path: &str, facts: FieldFacts) -> Result<Option<&'static str>, Failure> {
         let found = ENUMS.iter().find(|(_, fields, _)| fields.split_whitespace().any(|field| field == path));
         let Some(&(name, _, given)) = found else { return Ok(None) };
         let words = if given.is_empty() { facts.allowed } else { given };
@@ -159,18 +153,6 @@ fn look_up(table: &[(&str, &'static str)], key: &str) -> Option<&'static str> {
     table.iter().find(|(name, _)| *name == key).map(|(_, value)| *value)
 }
 
-fn short(message: &str) -> &str {
-    message.rmatch_indices('.').nth(2).map_or(message, |(dot, _)| &message[dot + 1..])
-}
-
 fn last_part(message: &str) -> &str {
     message.rsplit('.').next().unwrap_or_default()
-}
-
-fn read_facts(line: &str) -> ((&str, &str), Facts<'_>) {
-    let (line, allowed) = line.split_once(" enum=").unwrap_or((line, ""));
-    let (line, default) = line.split_once(" default=").unwrap_or((line, ""));
-    let mut words = line.split(' ');
-    let names = (words.next().unwrap_or_default(), words.next().unwrap_or_default());
-    (names, Facts { keeps_zero: words.any(|word| word == "zero"), default, allowed })
 }

@@ -19,6 +19,13 @@ pub struct DecodedObject {
 }
 
 impl DecodedObject {
+    /// An object whose content is parsed already.
+    #[must_use]
+    pub fn with_content<T: KindContent>(object: Object, content: ParsedContent<T>) -> DecodedObject {
+        let content: Box<dyn Any + Send + Sync> = Box::new(content);
+        DecodedObject { object, content: OnceLock::from(content) }
+    }
+
     /// The object.
     #[must_use]
     pub fn object(&self) -> &Object {
@@ -44,6 +51,12 @@ impl DecodedObject {
     #[must_use]
     pub fn content<T: KindContent>(&self) -> Option<&T> {
         self.parsed().map(|parsed| &parsed.value)
+    }
+
+    /// The content of a custom resource, which has no generated type. `read` parses it at the first call. `None` if
+    /// somebody has asked for another type before.
+    pub fn custom_content<T: Any + Send + Sync>(&self, read: impl FnOnce(&Object) -> T) -> Option<&T> {
+        self.content.get_or_init(|| Box::new(read(&self.object))).downcast_ref()
     }
 }
 
@@ -125,7 +138,7 @@ impl<T: KindContent> TypedObject<T> {
     /// The content with its wrong values.
     #[must_use]
     pub fn parsed(&self) -> &ParsedContent<T> {
-        self.object.decoded().parsed().expect("`Typed::of` has checked the kind")
+        self.object.decoded().parsed().expect("`TypedObject::of` has checked the kind")
     }
 
     /// The content, if it has no wrong value.

@@ -46,6 +46,21 @@ pub trait ClusterView {
         services
     }
 
+    /// The Services that [may have outer addresses](crate::ServiceSpec::may_have_outer_addresses).
+    fn exposed_services(&self) -> Vec<SharedObject> {
+        let mut services = self.list(Kind::Service, "");
+        services
+            .retain(|object| object.content().is_some_and(|service: &Service| service.spec.may_have_outer_addresses()));
+        services
+    }
+
+    /// The objects of a kind in a namespace that ask for sleep with the annotation [`minipod_proto::sleep::AFTER`].
+    fn asking_for_sleep(&self, kind: Kind, namespace: &str) -> Vec<SharedObject> {
+        let mut objects = self.list(kind, namespace);
+        objects.retain(|object| object.meta().annotations.contains_key(minipod_proto::sleep::AFTER));
+        objects
+    }
+
     /// The counts of the pods that a disruption budget selects. `None` if it can select none.
     fn pods_of_budget(&self, budget: &PodDisruptionBudget) -> Option<Counted> {
         let scope = Scope::of(budget).ok()?;

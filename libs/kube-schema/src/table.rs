@@ -6,6 +6,7 @@ use std::sync::LazyLock;
 
 use minipod_proto::pod_defaults;
 
+use crate::facts::{FieldFacts, name_in_facts, read_facts};
 use crate::json_names::{INLINE, RENAMED};
 
 static TABLE: &str = include_str!(concat!(env!("OUT_DIR"), "/table.txt"));
@@ -26,24 +27,12 @@ pub struct Message {
     pub(crate) name: &'static str,
     /// The fields in protobuf.
     pub(crate) fields: Vec<Field>,
-    /// The fields in JSON: like `fields`, but with those in `INLINE` flattened. Only these have their [`Facts`] set.
+    /// The fields in JSON: like `fields`, but with those in `INLINE` flattened. Only these have their facts set.
     pub(crate) members: Vec<Field>,
     /// Whether server-side apply replaces the object as a whole.
     pub(crate) is_atomic: bool,
     /// The position of the description in [`descriptions`].
     pub(crate) line: usize,
-}
-
-/// A field's line in `facts.txt`.
-#[derive(Debug, Clone, Copy, Default)]
-pub(crate) struct Facts {
-    pub is_required: bool,
-    /// Whether 0, false or the empty string is a real value. Otherwise such a value means that the field is not set.
-    pub keeps_zero: bool,
-    /// The default value as JSON text; empty if the field has no default.
-    pub default: &'static str,
-    /// The allowed values, separated by commas; empty if all are allowed.
-    pub allowed: &'static str,
 }
 
 /// A field of a [`Message`].
@@ -66,7 +55,7 @@ pub struct Field {
     pub(crate) list_keys: &'static str,
     /// Whether server-side apply replaces this map as a whole.
     pub(crate) is_atomic: bool,
-    pub(crate) facts: Facts,
+    pub(crate) facts: FieldFacts,
     /// The position of the description in [`descriptions`].
     pub(crate) line: usize,
 }
@@ -185,11 +174,10 @@ fn read() -> HashMap<&'static str, Message> {
         }
     }
     let mut messages: HashMap<&str, Message> = messages.into_iter().map(|message| (message.name, message)).collect();
-    let facts: HashMap<(&str, &str), Facts> = FACTS.lines().map(read_facts).collect();
+    let facts: HashMap<(&str, &str), FieldFacts> = FACTS.lines().map(read_facts).collect();
     for name in messages.keys().copied().collect::<Vec<_>>() {
         let mut members = members(&messages, name);
-        // `facts.txt` names a message by the last three parts of its name, such as `core.v1.Pod`.
-        let short = name.rmatch_indices('.').nth(2).map_or(name, |(dot, _)| &name[dot + 1..]);
+        let short = name_in_facts(name);
         members.iter_mut().for_each(|field| field.facts = facts.get(&(short, field.name)).copied().unwrap_or_default());
         messages.entry(name).and_modify(|message| message.members = members);
     }
@@ -209,20 +197,6 @@ fn members(messages: &HashMap<&str, Message>, name: &str) -> Vec<Field> {
     fields
         .flat_map(|field| field.inline().map_or_else(|| vec![field.clone()], |inner| members(messages, inner)))
         .collect()
-}
-
-fn read_facts(line: &'static str) -> ((&'static str, &'static str), Facts) {
-    let (mut words, mut facts) = (line.split(' '), Facts::default());
-    let names = (words.next().unwrap_or_default(), words.next().unwrap_or_default());
-    for word in words {
-        match word.split_once('=').unwrap_or((word, "")) {
-            ("required", _) => facts.is_required = true,
-            ("zero", _) => facts.keeps_zero = true,
-            ("default", value) => facts.default = value,
-            (_, values) => facts.allowed = values,
-        }
-    }
-    (names, facts)
 }
 
 fn read_field(words: &'static str, line: usize) -> Field {
@@ -251,7 +225,7 @@ fn read_field(words: &'static str, line: usize) -> Field {
         _ => Type::Message(value),
     };
     let number = number.parse().unwrap_or_default();
-    let (is_atomic, facts) = (map_type == "atomic", Facts::default());
+    let (is_atomic, facts) = (map_type == "atomic", FieldFacts::default());
     Field { name, number, shape, value, patch_strategy, merge_key, list_type, list_keys, is_atomic, facts, line }
 }
 
@@ -263,7 +237,7 @@ mod tests {
 
     #[test]
     fn the_defaults_of_pods_are_those_of_kubernetes() {
-        let facts: HashMap<(&str, &str), Facts> = FACTS.lines().map(read_facts).collect();
+        let facts: HashMap<(&str, &str), FieldFacts> = FACTS.lines().map(read_facts).collect();
         for shared in pod_defaults::ALL {
             let message = format!("core.v1.{}", shared.message);
             assert_eq!(facts[&(message.as_str(), shared.field)].default, shared.json, "{shared:?}");
