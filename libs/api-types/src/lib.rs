@@ -1,4 +1,4 @@
-//! Rust types for the *documents* that minipod's controllers act on, and the [`ClusterView`] through which decisions
+//! Rust types for the *documents* that minipod acts on or validates, and the [`ClusterView`] through which decisions
 //! read objects. A document is an object whose content is stored as JSON text. Other objects, such as pods, are
 //! protobuf messages.
 //!
@@ -15,13 +15,24 @@
 //!   nothing. Such a NetworkPolicy, quota or LimitRange denies. Readers of other kinds go on with the other fields, so
 //!   that nodes keep routing to a Service, for example.
 //!
+//! Some kinds have a type that is written by hand, and no generated one. A test in the API server's crate `kinds`
+//! compares the fields of these types with the .proto files.
+//!
+//! - minipod's own kinds are in [`minipod_proto::sidecars`] and [`minipod_proto::data_kinds`], because their types are
+//!   part of the client's API.
+//! - Roles and their bindings are in `minipod_identity::rbac`. Their types refuse unknown fields, because a misspelled
+//!   field would grant too much.
+//!
 //! A [`SharedObject`] parses its content once, and keeps it as long as the cache keeps the object decoded.
 #![forbid(unsafe_code)]
 
+mod certificate_request;
 mod content;
+pub mod dormant;
 #[macro_use]
 mod generated;
 mod network;
+pub mod service_traffic;
 mod shared;
 mod spec_change;
 mod storage;
@@ -32,6 +43,7 @@ mod value;
 mod view;
 mod workload;
 
+pub use certificate_request::CLIENT_SIGNER;
 pub use content::{KindContent, ParsedContent, SpecAndStatus, UnreadableObject};
 pub use generated::*;
 pub use shared::{DecodedObject, SharedObject, TypedObject};

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use minipod_proto::claims;
+use minipod_proto::{claims, v1::ObjectMeta};
 
 use crate::{
     CSIDriverSpec, JsonField, OtherFields, PersistentVolumeSpec, StorageClass, TopologySelectorLabelRequirement,
@@ -11,6 +11,9 @@ use crate::{
 
 /// The provisioner of a class whose volumes are made by hand.
 const NO_PROVISIONER: &str = "kubernetes.io/no-provisioner";
+/// The annotations that mark a class as the default.
+const IS_DEFAULT: [&str; 2] =
+    ["storageclass.kubernetes.io/is-default-class", "storageclass.beta.kubernetes.io/is-default-class"];
 
 impl PersistentVolumeSpec {
     /// The sources by their names, such as `nfs`, with those that minipod cannot mount. A valid volume has one.
@@ -28,6 +31,17 @@ impl StorageClass {
     #[must_use]
     pub fn waits_for_pod(&self) -> bool {
         self.volume_binding_mode == VolumeBindingMode::WaitForFirstConsumer
+    }
+
+    /// Whether the class takes claims that would otherwise get a directory: it is another default class, or it has the
+    /// name of the built-in class and another provisioner.
+    #[must_use]
+    pub fn displaces_built_in(&self, meta: &ObjectMeta) -> bool {
+        if meta.name == claims::CLASS {
+            self.provisioner != claims::PROVISIONER
+        } else {
+            IS_DEFAULT.iter().any(|name| meta.annotations.get(*name).is_some_and(|value| value == "true"))
+        }
     }
 
     /// The program that makes PersistentVolumes for the class, unless that is nobody or minipod.

@@ -11,11 +11,6 @@
 //! - [`check`] finds unknown fields and wrong values. [`rules`] finds the problems that are specific to a kind.
 //! - [`meaning`] keeps the stored spelling of what an update does not change. [`readable`] mends stored times.
 //! - [`review`] chooses the version of a webhook's request. [`go_form`] adds the empty members that webhooks expect.
-//! - [`quota`] says which scopes of a ResourceQuota have an effect.
-//! - [`admission_policy`] says whether a stored ValidatingAdmissionPolicy has an effect.
-//! - [`namespace`] says whether a stored namespace's finalizers have an effect.
-//! - [`dormant`] says the same of token Secrets, autoscalers and a [`certificate_request`].
-//! - [`service_traffic`] says how a Service limits and steers its traffic, and whether that has an effect.
 //! - [`ineffective`] warns of the fields that minipod stores and does not act on.
 //! - [`selection`] says whether a Service selects the pods of a workload.
 //! - [`strategic`] applies strategic merge patches. [`three_way`] makes the patch of `kubectl apply`.
@@ -23,29 +18,24 @@
 //! - [`openapi`] describes objects for `kubectl explain`, and [`inlined`] for the type checks of policies.
 #![forbid(unsafe_code)]
 
-pub mod admission_policy;
-pub mod certificate_request;
 pub mod check;
 pub mod decodable;
 pub mod defaults;
-pub mod dormant;
+mod facts;
 pub mod go_form;
 pub mod ineffective;
 pub mod inlined;
 mod json_names;
 pub mod meaning;
-pub mod namespace;
 pub mod openapi;
 pub mod owners;
 pub mod protobuf;
-pub mod quota;
 pub mod readable;
 pub mod review;
 mod rule_error;
 pub mod rules;
 mod schema;
 pub mod selection;
-pub mod service_traffic;
 pub mod strategic;
 mod table;
 mod template;

@@ -4,7 +4,7 @@
 //! | module | what it has |
 //! |---|---|
 //! | [`volume`] | which claim a PersistentVolume fits |
-//! | [`class`] | the marks of a StorageClass |
+//! | [`class`] | which StorageClass makes directories |
 //! | `driver` | the limits and the free space of a CSI driver |
 //! | `inventory` | all such objects of a cluster |
 //! | `index` | the keys of the objects that belong together |

@@ -15,7 +15,10 @@ fn inventory(objects: &[&str]) -> Inventory {
     let mut inventory = Inventory::default();
     for text in objects {
         let [kind, name, fields] = text.splitn(3, ' ').collect::<Vec<_>>()[..] else { panic!("{text}") };
-        let yaml = format!("{{metadata: {{name: {name}, annotations: {{{}: 'true'}}}}, {fields}}}", volume::ENFORCED);
+        let yaml = format!(
+            "{{metadata: {{name: {name}, annotations: {{{}: 'true'}}}}, {fields}}}",
+            minipod_api_types::dormant::ENFORCED
+        );
         let document = Document::from_json(manifest::parse_value(&yaml).expect("YAML")).expect("an object");
         inventory.set(Kind::from_name(kind).expect("a kind"), name, Some(&document));
     }

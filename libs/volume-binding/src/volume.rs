@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use minipod_api_types::{
-    KindContent, OtherFields, ParsedContent, PersistentVolume, PersistentVolumeSpec, PersistentVolumeStatus,
+    KindContent, OtherFields, ParsedContent, PersistentVolume, PersistentVolumeSpec, PersistentVolumeStatus, dormant,
 };
 use minipod_proto::{
     Kind, Resource, claims,
@@ -15,9 +15,6 @@ use minipod_proto::{
 
 /// The finalizer that keeps a volume while it is bound to a claim.
 pub const PROTECTION: &str = "kubernetes.io/pv-protection";
-/// Annotation of a volume that the binder may use. Earlier releases stored volumes without effect, and those lack it
-/// until a client writes them.
-pub const ENFORCED: &str = "minipod.dev/enforced";
 /// Annotation of a volume: the provisioner that has made it, and that deletes it.
 pub const PROVISIONED_BY: &str = "pv.kubernetes.io/provisioned-by";
 /// Annotation of a volume whose `claimRef` the API server has chosen, and no user.
@@ -157,7 +154,7 @@ impl Volume {
     /// Whether the volume is from an earlier release, and no client has written it since.
     #[must_use]
     pub fn is_dormant(&self) -> bool {
-        !self.meta.annotations.contains_key(ENFORCED)
+        !dormant::is_enforced(&self.meta)
     }
 
     /// Whether the volume stands for the directory that minipod has made for its claim.

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use minipod_api_types::{CLIENT_SIGNER, CertificateSigningRequest, CertificateSigningRequestSpec, ParsedContent};
 use minipod_apiserver_kinds::{Subresource, set_status};
 use minipod_apiserver_storage::error::ApiError;
 use minipod_apiserver_write::{
@@ -13,7 +14,6 @@ use minipod_identity::{
     authority::{Authority, YEAR},
     user_certificate::UserRequest,
 };
-use minipod_kube_schema::certificate_request::{CLIENT_SIGNER, CertificateRequest, Spec};
 use minipod_proto::{Kind, base64, v1::Object};
 
 const CLIENT_USE: &str = "client auth";
@@ -22,14 +22,15 @@ const OTHER_USES: [&str; 2] = ["digital signature", "key encipherment"];
 const SHORTEST_LIFE_S: i64 = 600;
 
 pub(super) async fn serve(chain: &WriteChain, authority: &Authority, stored: &Object) -> Result<(), ApiError> {
-    let request = CertificateRequest::of(stored);
+    let request = ParsedContent::<CertificateSigningRequest>::of(stored);
     if !request.awaits_built_in_signer() {
         return Ok(());
     }
+    let spec = &request.value.spec;
     let mut status = stored.to_json()["status"].take();
-    match check(&request.spec) {
+    match check(spec) {
         Ok(checked) => {
-            let wanted_s = request.spec.expiration_seconds.map(|seconds| seconds.max(SHORTEST_LIFE_S).unsigned_abs());
+            let wanted_s = spec.expiration_seconds.map(|seconds| seconds.max(SHORTEST_LIFE_S).unsigned_abs());
             let pem = checked.sign(authority, wanted_s.map_or(YEAR, Duration::from_secs), minipod_clock::now());
             let pem = pem.map_err(|error| ApiError::Unavailable(error.to_string()))?;
             status["certificate"] = base64::encode(pem.as_bytes()).into();
@@ -49,8 +50,8 @@ pub(super) async fn serve(chain: &WriteChain, authority: &Authority, stored: &Ob
 }
 
 /// The request to sign, or the reason why minipod does not sign it.
-fn check(spec: &Spec) -> Result<UserRequest, String> {
-    let Spec { signer_name, usages, .. } = spec;
+fn check(spec: &CertificateSigningRequestSpec) -> Result<UserRequest, String> {
+    let CertificateSigningRequestSpec { signer_name, usages, .. } = spec;
     if signer_name != CLIENT_SIGNER {
         return Err(format!(
             "spec.signerName: found {signer_name:?}: want {CLIENT_SIGNER:?}; nodes get their certificates with a join \
@@ -65,5 +66,6 @@ fn check(spec: &Spec) -> Result<UserRequest, String> {
     if !usages.iter().any(|usage| usage == CLIENT_USE) {
         return Err(format!("missing required usage for client certificate: want {CLIENT_USE:?} in spec.usages"));
     }
-    UserRequest::parse(&base64::decode(&spec.request).unwrap_or_default()).map_err(|why| format!("spec.request: {why}"))
+    UserRequest::parse(&base64::decode(spec.request()).unwrap_or_default())
+        .map_err(|why| format!("spec.request: {why}"))
 }

@@ -7,17 +7,18 @@ mod token_secrets;
 
 use std::{
     collections::BTreeSet,
-    sync::{Arc, Mutex, MutexGuard, PoisonError},
+    sync::{Arc, Mutex},
 };
 
+use minipod_api_types::dormant::is_enforced;
 use minipod_apiserver_cache::entry::CachedObject;
 use minipod_apiserver_pki::PkiSlot;
 use minipod_apiserver_storage::error::ApiError;
 use minipod_apiserver_write::chain::WriteChain;
-use minipod_kube_schema::dormant::is_enforced;
+use minipod_component_base::lock;
 use minipod_proto::Kind;
 
-use crate::controller_manager::{Controller, ObjectChange, Outcome, Queue, RunsOn};
+use crate::controller_manager::{Controller, ObjectChange, RunsOn, TaskOutcome, TaskQueue};
 
 /// Answers the Secrets and requests that are not dormant.
 pub(crate) struct CredentialController {
@@ -30,10 +31,6 @@ pub(crate) struct CredentialController {
 impl CredentialController {
     pub fn new(chain: Arc<WriteChain>, pki: PkiSlot) -> CredentialController {
         CredentialController { chain, pki, token_secrets: Mutex::default() }
-    }
-
-    fn token_secrets(&self) -> MutexGuard<'_, BTreeSet<(String, String)>> {
-        self.token_secrets.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
@@ -50,14 +47,14 @@ impl Controller for CredentialController {
         RunsOn::EveryServerWithControllers
     }
 
-    fn after_relist(&self, listed: &mut Vec<Arc<CachedObject>>, _: &mut Queue<Self::Key>) {
-        self.token_secrets().clear();
+    fn after_relist(&self, listed: &mut Vec<Arc<CachedObject>>, _: &mut TaskQueue<Self::Key>) {
+        lock(&self.token_secrets).clear();
         listed.retain(|entry| entry.object.stored_kind() != Kind::ServiceAccount);
     }
 
-    fn on_change(&self, change: &ObjectChange, queue: &mut Queue<Self::Key>) {
+    fn on_change(&self, change: &ObjectChange, queue: &mut TaskQueue<Self::Key>) {
         let key = &change.last.key;
-        let mut known = self.token_secrets();
+        let mut known = lock(&self.token_secrets);
         match change.kind {
             Kind::ServiceAccount => {
                 let secrets = known.range((key.clone(), String::new())..).take_while(|(account, _)| account == key);
@@ -77,9 +74,9 @@ impl Controller for CredentialController {
         }
     }
 
-    async fn reconcile(&self, (kind, key): &Self::Key, _: Option<String>) -> Result<Outcome, ApiError> {
+    async fn reconcile(&self, (kind, key): &Self::Key, _: Option<String>) -> Result<TaskOutcome, ApiError> {
         let pki = self.pki.wait().await;
-        let Some(entry) = self.chain.registry.cache.get(*kind, key) else { return Ok(Outcome::DONE) };
+        let Some(entry) = self.chain.registry.cache.get(*kind, key) else { return Ok(TaskOutcome::DONE) };
         let written = match kind {
             _ if !is_enforced(entry.object.meta()) || entry.outline.is_terminating => Ok(()),
             Kind::Secret => Box::pin(token_secrets::serve(&self.chain, &pki, &entry.object)).await,
@@ -91,6 +88,6 @@ impl Controller for CredentialController {
             Err(ApiError::Invalid(why)) => tracing::warn!(%kind, key, why, "the object cannot take its login"),
             Err(error) => return Err(error),
         }
-        Ok(Outcome::DONE)
+        Ok(TaskOutcome::DONE)
     }
 }

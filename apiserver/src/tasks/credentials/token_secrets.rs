@@ -1,5 +1,6 @@
 //! Fills a Secret of the type `kubernetes.io/service-account-token`, and deletes it when its account is gone.
 
+use minipod_api_types::dormant::TOKEN_SECRET;
 use minipod_apiserver_pki::Pki;
 use minipod_apiserver_storage::error::ApiError;
 use minipod_apiserver_write::{
@@ -8,7 +9,6 @@ use minipod_apiserver_write::{
     request::{Operation, WriteRequest},
 };
 use minipod_identity::token::{API, Bound, ObjectId, SECRET_KEY};
-use minipod_kube_schema::dormant::TOKEN_SECRET;
 use minipod_proto::{
     Kind, Resource,
     v1::{Object, ObjectMeta, Secret, object},
@@ -36,7 +36,8 @@ pub(super) async fn serve(chain: &WriteChain, pki: &Pki, stored: &Object) -> Res
     let meta = secret.meta();
     let [name, uid] = [ACCOUNT_NAME, ACCOUNT_UID].map(|key| meta.annotations.get(key).map_or("", String::as_str));
     let account = chain.registry.cache.get(Kind::ServiceAccount, &format!("{}/{name}", meta.namespace));
-    let account = account.filter(|it| !it.outline.is_terminating && (uid.is_empty() || uid == &*it.outline.uid));
+    let account =
+        account.filter(|entry| !entry.outline.is_terminating && (uid.is_empty() || uid == &*entry.outline.uid));
     let problem = match account {
         Some(account) => {
             let filled = Object::from(filled(chain, pki, secret, account.object.meta())?);
