@@ -59,15 +59,15 @@ impl Ingresses {
         let (meta, content) = (entry.object.meta(), ParsedContent::<minipod_api_types::Ingress>::of(&entry.object));
         let class = content.value.spec.class(meta).map(str::to_owned);
         let is_ours = self.classes.serves(class.as_deref());
+        let mut status = IngressStatusRecord::read(&entry, &content.value, old.as_ref().map(|old| &old.status));
         if has_new_classes || old.as_ref().is_none_or(|old| !has_same_meaning(&old.entry.object, &entry.object)) {
+            status.was_ours |= is_ours;
             // An Ingress that an earlier release has stored closes no path.
             let missing =
                 class.as_ref().filter(|class| !self.class_names.contains(*class) && dormant::is_enforced(meta));
             let read = || Ingress::new(meta, &content, &self.classes);
             builder.set_ingress(key, missing.map(|class| read().into_orphan(class)).or_else(|| is_ours.then(read)));
         }
-        let mut status = IngressStatusRecord::read(&entry, &content.value, old.as_ref().map(|old| &old.status));
-        status.was_ours |= is_ours;
         self.all.insert(key.to_owned(), KnownIngress { entry, class, status });
         self.unchecked.insert(key.to_owned());
     }
