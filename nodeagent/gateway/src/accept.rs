@@ -6,12 +6,13 @@ use std::{
     io,
     net::{self, IpAddr, SocketAddr},
     sync::{
-        Arc, Mutex, PoisonError,
+        Arc, Mutex,
         atomic::{AtomicUsize, Ordering},
     },
     time::Duration,
 };
 
+use minipod_component_base::lock;
 use nix::sys::resource::{Resource, getrlimit};
 use tokio::{
     net::{TcpListener, TcpSocket},
@@ -106,7 +107,7 @@ impl Dispatcher {
     }
 
     fn take_review(&self) -> bool {
-        let mut next_review = self.next_review.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut next_review = lock(&self.next_review);
         let is_due = Instant::now() >= *next_review;
         if is_due {
             *next_review = Instant::now() + REVIEW_PERIOD;

@@ -40,6 +40,7 @@ pub struct Gateway {
     pub(super) ignored_ranges: Option<Problem>,
 }
 
+#[derive(Default)]
 pub(super) struct Listener {
     pub name: String,
     pub port: u16,
@@ -58,7 +59,9 @@ pub(super) struct Listener {
 }
 
 /// The namespaces whose routes may attach.
+#[derive(Default)]
 pub(super) enum Namespaces {
+    #[default]
     Same,
     All,
     Selected(LabelSelector),
@@ -96,7 +99,7 @@ impl Gateway {
                 format!("the Gateways of a namespace may have {NAMESPACE_PORTS} ports together"),
             ))
         } else {
-            let bytes = listeners.iter().map(|it| serde_json::to_vec(&it.row).map_or(0, |json| json.len())).sum();
+            let bytes = listeners.iter().map(|listener| text::json_bytes(&listener.row)).sum();
             let limit = work.budget.take_of_namespace(&source.namespace, bytes, 0).err();
             address.clone().err().or(limit.map(|limit| Problem::new("Invalid", limit.to_string())))
         };
@@ -192,7 +195,9 @@ impl Listener {
             Problem::new("InvalidRouteKinds", format!("the gateway serves no routes of the kind {kind} for {protocol}"))
         });
         let namespaces = Namespaces::read(&spec.allowed_routes.namespaces);
-        let mut listener = Listener::new(gateway, spec);
+        let name = format!("{}/{}", gateway.key(), spec.name);
+        let row = rows::Listener { name, host: spec.hostname.clone(), ..rows::Listener::default() };
+        let mut listener = Listener { name: spec.name.clone(), port: spec.port, row, ..Listener::default() };
         let Some(mode) = mode else {
             let message = format!(
                 "protocol: found {}: write HTTP, HTTPS or TLS. For TCP and UDP, use a Service of the type LoadBalancer",
@@ -208,22 +213,6 @@ impl Listener {
             refusal: refusal.map(|message| Problem::new(UNSUPPORTED_VALUE, message)),
             unresolved,
             ..listener
-        }
-    }
-
-    fn new(gateway: &Source, spec: &ListenerSpec) -> Listener {
-        let name = format!("{}/{}", gateway.key(), spec.name);
-        Listener {
-            name: spec.name.clone(),
-            port: spec.port,
-            row: rows::Listener { name, host: spec.hostname.clone(), ..rows::Listener::default() },
-            kinds: Vec::new(),
-            namespaces: Namespaces::Same,
-            refusal: None,
-            conflict: None,
-            unresolved: None,
-            lacks_certificate: false,
-            attached_routes: 0,
         }
     }
 
