@@ -24,7 +24,7 @@ use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Code, Streaming};
 
 use crate::claims::Claims;
-use crate::plan::{self, Inquiry, Planner, PodInfo, PodState, Progress, Reason};
+use crate::plan::{self, Diagnosis, Inquiry, Planner, PodInfo, PodState, Progress, Reason};
 
 /// Maximum number of questions that wait for the main loop, from all API servers together.
 const MAX_QUESTIONS: usize = 16;
@@ -136,14 +136,6 @@ enum Work {
     PlaceCopies(Box<FitRequest>),
 }
 
-#[derive(Debug)]
-struct Diagnosis {
-    why: plan::Explanation,
-    remedies: Vec<plan::Remedy>,
-    tried: usize,
-    note: String,
-}
-
 impl Answering {
     /// Accepts a question. The work begins with [`Answering::step`].
     pub fn begin(planner: &Planner, claims: &Claims, question: Question) -> Answering {
@@ -183,8 +175,8 @@ impl Answering {
                     let (scheduler, summary) = (name.to_owned(), state.clone());
                     Message::Explanation(Explanation { scheduler, summary, state, ..Explanation::default() })
                 }
-                Progress::Done(Some(PodState::Waits { why, remedies, tried, note })) => {
-                    let diagnosis = Box::new(Diagnosis { why, remedies, tried, note });
+                Progress::Done(Some(PodState::Waits(diagnosis))) => {
+                    let diagnosis = Box::new(diagnosis);
                     let verdicts = Vec::with_capacity(diagnosis.why.nodes.len());
                     return Some(Answering { work: Work::ConvertVerdicts { diagnosis, verdicts }, key, claims, reply });
                 }

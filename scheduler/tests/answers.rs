@@ -9,7 +9,9 @@ use std::collections::BTreeMap;
 use minipod_proto::Resource;
 use minipod_proto::manifest;
 use minipod_proto::v1::{Node, Object, Pod, Taint};
-use minipod_scheduler::plan::{Budget, Event, NodeInfo, Planner, PodInfo, PodState, Profile, Progress, Settings, Step};
+use minipod_scheduler::plan::{
+    Budget, Diagnosis, Event, NodeInfo, Planner, PodInfo, PodState, Profile, Progress, Settings, Step,
+};
 
 fn planner() -> Planner {
     let name = "default-scheduler".into();
@@ -55,7 +57,7 @@ fn bound(pod: &Pod, node: &str, priority: i32) -> Event {
 
 /// `node: reason | remedy | victims` for each node.
 fn lines(planner: &Planner, uid: &str) -> Vec<String> {
-    let Some(PodState::Waits { why, remedies, .. }) = planner.pod_state(uid) else {
+    let Some(PodState::Waits(Diagnosis { why, remedies, .. })) = planner.pod_state(uid) else {
         panic!("{:?}", planner.pod_state(uid))
     };
     let victims = |evict: &[u32]| {
@@ -261,7 +263,7 @@ fn a_question_thinks_away_no_more_pods_than_it_may() {
     let mut all = full((300, "10"), (100, "100m"));
     all.observe(seen(&pod("web", "1", "")));
     all.plan(0, 10);
-    let Some(PodState::Waits { remedies, tried, .. }) = all.pod_state("uid-web") else { panic!("it waits") };
+    let Some(PodState::Waits(Diagnosis { remedies, tried, .. })) = all.pod_state("uid-web") else { panic!("it waits") };
     assert_eq!(tried, 200);
     assert_eq!(
         remedies.iter().filter(|remedy| remedy.evict.len() == 10).count(),
@@ -302,7 +304,7 @@ fn decisions_are_made_between_the_slices_of_answers() {
     // a few.
     assert!((8 * 40..8 * 44).contains(&slices), "{slices}");
     for answer in answers {
-        let PodState::Waits { why, remedies, tried, .. } = answer else { panic!("{answer:?}") };
+        let PodState::Waits(Diagnosis { why, remedies, tried, .. }) = answer else { panic!("{answer:?}") };
         assert_eq!((why.nodes.len(), remedies.len()), (5_000, 5_000));
         // The search for victims examines at most 20,000 pods. These are on 1,000 nodes, or on fewer if new pods have
         // come.
@@ -340,7 +342,7 @@ fn a_node_that_goes_while_it_is_asked_about_is_left_out() {
         }
         all.observe(Event::NodeGone("n4999".into()));
     };
-    let Some(PodState::Waits { why, remedies, .. }) = pod_state else { panic!("{pod_state:?}") };
+    let Some(PodState::Waits(Diagnosis { why, remedies, .. })) = pod_state else { panic!("{pod_state:?}") };
     assert_eq!((why.nodes.len(), remedies.len()), (4_999, 4_999));
 }
 

@@ -86,10 +86,8 @@ impl fmt::Display for Reason {
             Reason::Port(port) => write!(f, "host port {port} is taken"),
             Reason::GatewayPort(port) => write!(f, "the gateway has host port {port}/TCP"),
             Reason::Insufficient(all) => {
-                for (index, short) in all.iter().enumerate() {
-                    write!(f, "{}{short}", if index > 0 { ", " } else { "" })?;
-                }
-                Ok(())
+                let shortfalls: Vec<String> = all.iter().map(ToString::to_string).collect();
+                f.write_str(&shortfalls.join(", "))
             }
             Reason::NoLabel(key) => write!(f, "has no label {key}"),
             Reason::Spread { key, domain, count, limit } => {

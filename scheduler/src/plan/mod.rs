@@ -53,7 +53,7 @@ pub use decide::Score;
 pub use explain::{Explanation, NodeReason, Reason};
 pub use fit::{Fit, Unplaced};
 pub use needs::{Group, NodeInfo, PodInfo};
-pub use planner::{BATCH, Binding, Inquiry, Outcome, Planner, PodState, Progress, Report, Settings, Step};
+pub use planner::{BATCH, Binding, Diagnosis, Inquiry, Outcome, Planner, PodState, Progress, Report, Settings, Step};
 pub use preempt::{Budget, Preemption};
 pub use remedy::Remedy;
 pub use services::ServiceSelector;

@@ -34,7 +34,7 @@ use super::core::{Core, Event};
 use super::needs::PodInfo;
 use super::{PodId, Profile};
 
-pub use questions::{Inquiry, PodState, Progress};
+pub use questions::{Diagnosis, Inquiry, PodState, Progress};
 
 /// Maximum number of bindings in one request. Many pods share one round trip, and the API server divides them into
 /// transactions.

@@ -25,16 +25,20 @@ pub enum PodState {
     /// The pod has a node, or is about to get one. The text says which node.
     Placed(String),
     /// The pod has no node.
-    Waits {
-        /// The reason against each node.
-        why: Explanation,
-        /// For each node, a change that would make the pod fit there.
-        remedies: Vec<Remedy>,
-        /// Number of nodes on which the planner looked for pods to end.
-        tried: usize,
-        /// The last message about the pod's group; empty if there is none.
-        note: String,
-    },
+    Waits(Diagnosis),
+}
+
+/// Why a pod has no node.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Diagnosis {
+    /// The reason against each node.
+    pub why: Explanation,
+    /// For each node, a change that would make the pod fit there.
+    pub remedies: Vec<Remedy>,
+    /// Number of nodes on which the planner looked for pods to end.
+    pub tried: usize,
+    /// The last message about the pod's group; empty if there is none.
+    pub note: String,
 }
 
 /// A question about one pod, with the results so far.
@@ -117,7 +121,7 @@ impl Planner {
                 }
                 if trials.len() == 0 {
                     let note = self.gang_message(info);
-                    return Progress::Done(Some(PodState::Waits { why, remedies, tried, note }));
+                    return Progress::Done(Some(PodState::Waits(Diagnosis { why, remedies, tried, note })));
                 }
                 Stage::Victims { why, remedies, trials, tried }
             }
