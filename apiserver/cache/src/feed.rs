@@ -20,14 +20,6 @@ const LOOK_BACK_KEYS: usize = 8_192;
 /// How often watchers get a bookmark, an event that only reports the present revision.
 const BOOKMARK: Duration = Duration::from_secs(10);
 
-/// The next step.
-enum Step {
-    /// Fill the cache by a list.
-    List,
-    /// Watch the changes after the last revision in the cache.
-    Watch,
-}
-
 /// Keeps the cache equal to the store until the shutdown.
 pub async fn follow(cache: Arc<Cache>, storage: Storage, shutdown: Shutdown) {
     let bookmarks = async {
@@ -47,23 +39,23 @@ pub async fn follow(cache: Arc<Cache>, storage: Storage, shutdown: Shutdown) {
 
 async fn run(cache: &Cache, storage: &Storage) {
     let mut backoff = Backoff::new(Duration::from_millis(50), Duration::from_secs(2));
-    let mut step = Step::List;
+    let mut needs_list = true;
     let mut keys = storage.keys().subscribe();
     loop {
-        let done = match step {
-            Step::List => {
-                keys.mark_unchanged();
-                list(cache, storage).await.map(|()| Step::Watch)
-            }
+        let done = if needs_list {
+            keys.mark_unchanged();
+            list(cache, storage).await
+        } else {
             // Cancelling `watch` is safe, because the list that follows replaces the whole cache.
-            Step::Watch => tokio::select! {
-                ended = watch(cache, storage, &mut backoff) => ended.map(|()| Step::List),
-                _ = keys.changed(), if !cache.locked().is_empty() => Ok(Step::List),
-            },
+            tokio::select! {
+                ended = watch(cache, storage, &mut backoff) => ended,
+                _ = keys.changed(), if !cache.locked().is_empty() => Ok(()),
+            }
         };
         match done {
-            Ok(next) => {
-                step = next;
+            // A watch follows a list. A watch ends without an error only if it needs a new list.
+            Ok(()) => {
+                needs_list = !needs_list;
                 backoff.reset();
             }
             Err(StoreError::Compacted { .. }) => {
@@ -71,7 +63,7 @@ async fn run(cache: &Cache, storage: &Storage) {
                     revision = cache.revision(),
                     "the store has compacted what was not seen yet: listing again"
                 );
-                step = Step::List;
+                needs_list = true;
             }
             Err(error) => {
                 if cache.trouble().is_none() {

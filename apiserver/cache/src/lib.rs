@@ -54,7 +54,7 @@ use std::{
 };
 
 use minipod_apiserver_storage::{ENCRYPTION, RawEvent, error::ApiError, ledger::Ledger};
-use minipod_component_base::metrics::Registry;
+use minipod_component_base::metrics::{Counter, Gauge, Registry};
 use minipod_proto::{Kind, disruption::Counted};
 use tokio::sync::{Notify, watch};
 
@@ -191,10 +191,10 @@ pub struct Cache {
 }
 
 struct Metrics {
-    revision: Arc<minipod_component_base::metrics::Gauge>,
-    watchers: Arc<minipod_component_base::metrics::Gauge>,
-    cut: Arc<minipod_component_base::metrics::Counter>,
-    relists: Arc<minipod_component_base::metrics::Counter>,
+    revision: Arc<Gauge>,
+    watchers: Arc<Gauge>,
+    cut: Arc<Counter>,
+    relists: Arc<Counter>,
 }
 
 impl Cache {
@@ -271,16 +271,14 @@ impl Cache {
     pub async fn reach(&self, revision: i64) -> Result<(), ApiError> {
         let (before, mut known) = (self.revision(), self.revision.subscribe());
         let reached = tokio::time::timeout(CATCH_UP, known.wait_for(|known| *known >= revision)).await;
-        match reached {
-            Ok(Ok(_)) => Ok(()),
-            _ => {
-                let why = self.trouble().unwrap_or_else(|| match self.revision() {
-                    now if now == before => format!("the cache is behind, and stands still at revision {now}"),
-                    now => format!("the cache is behind, and has only come from revision {before} to {now}"),
-                });
-                Err(ApiError::Unavailable(format!("revision {revision} was not reached within 5 s: {why}")))
-            }
+        if matches!(reached, Ok(Ok(_))) {
+            return Ok(());
         }
+        let why = self.trouble().unwrap_or_else(|| match self.revision() {
+            now if now == before => format!("the cache is behind, and stands still at revision {now}"),
+            now => format!("the cache is behind, and has only come from revision {before} to {now}"),
+        });
+        Err(ApiError::Unavailable(format!("revision {revision} was not reached within 5 s: {why}")))
     }
 
     /// Waits until the cache has a later revision than this one. Cancel safe.
@@ -482,11 +480,6 @@ impl Cache {
         let subscription = self.write().subscribe(self, kind, filter, revision)?;
         self.metrics.watchers.add(1);
         Ok(subscription)
-    }
-
-    fn unsubscribe(&self, kind: Kind, id: u64) {
-        self.write().kinds[kind as usize].remove(id);
-        self.metrics.watchers.add(-1);
     }
 
     /// Sends every watcher a bookmark: the revision up to which it has received all events.

@@ -102,14 +102,13 @@ pub(super) fn decode_events(events: Vec<RawEvent>, pending: &PendingWrites) -> V
 /// Takes the decoded form of an event's value, if this server wrote the value itself.
 fn take_own_write(event: &RawEvent, pending: &PendingWrites) -> Option<DecodedChange> {
     let (decoded, value) = pending.take(&event.key, event.value.as_deref()?)?;
+    let stored = |kind, key: &str, entry| StoreRecord::Object(kind, key.into(), Some(Arc::new(entry)));
     let content = match (keys::parse(&event.key), decoded) {
         (Parsed::Object(kind, key), DecodedValue::Object(object)) => {
-            let entry = CachedObject::from_decoded(kind, key, *object, value, event.revision);
-            StoreRecord::Object(kind, key.into(), Some(Arc::new(entry)))
+            stored(kind, key, CachedObject::from_decoded(kind, key, *object, value, event.revision))
         }
         (Parsed::Object(kind, key), DecodedValue::Outline(outline)) => {
-            let entry = CachedObject::from_outline(kind, key, outline, value, event.revision);
-            StoreRecord::Object(kind, key.into(), Some(Arc::new(entry)))
+            stored(kind, key, CachedObject::from_outline(kind, key, outline, value, event.revision))
         }
         (Parsed::Ledger(node), DecodedValue::Ledger(ledger)) => StoreRecord::Ledger(node.to_owned(), Some(ledger)),
         _ => return None,

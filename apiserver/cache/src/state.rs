@@ -41,7 +41,7 @@ pub(super) struct KindState {
     pub objects: BTreeMap<Arc<str>, Arc<CachedObject>>,
     groups: GroupIndex,
     recent: Recent,
-    watchers: HashMap<u64, WatchSender>,
+    pub watchers: HashMap<u64, WatchSender>,
     /// Ids of the watchers that watch only the pods of one node, by node.
     by_node: HashMap<String, HashSet<u64>>,
     /// Ids of the other watchers that watch only one namespace, by namespace.
@@ -230,12 +230,6 @@ impl CacheState {
         };
         state.watchers.insert(id, watcher);
         Ok(Subscription { cache: Arc::clone(cache), kind, id, filter, backlog, past, queue, end, revision })
-    }
-
-    pub fn stop_bookmarks(&mut self, kind: Kind, id: u64) {
-        if let Some(watcher) = self.kinds[kind as usize].watchers.get_mut(&id) {
-            watcher.wants_bookmarks = false;
-        }
     }
 
     /// Sends a bookmark to each watcher whose queue has space.

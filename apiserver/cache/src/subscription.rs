@@ -36,7 +36,9 @@ impl Subscription {
     /// Spares a reader that never resumes the regular bookmarks. Each of them would wake its task.
     #[must_use]
     pub fn without_bookmarks(self) -> Subscription {
-        self.cache.write().stop_bookmarks(self.kind, self.id);
+        if let Some(watcher) = self.cache.write().kinds[self.kind as usize].watchers.get_mut(&self.id) {
+            watcher.wants_bookmarks = false;
+        }
         self
     }
 
@@ -84,6 +86,7 @@ impl Subscription {
 
 impl Drop for Subscription {
     fn drop(&mut self) {
-        self.cache.unsubscribe(self.kind, self.id);
+        self.cache.write().kinds[self.kind as usize].remove(self.id);
+        self.cache.metrics.watchers.add(-1);
     }
 }

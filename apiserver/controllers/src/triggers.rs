@@ -15,7 +15,7 @@ use crate::{
     job::TRACKING,
     quota,
     selector_index::SelectorIndex,
-    sidecar, sleep,
+    sleep,
 };
 
 /// The kinds that have a controller.
@@ -83,7 +83,7 @@ impl Triggers {
             view.list(kind, namespace).into_iter().map(move |listed| ControllerTask::Control(kind, listed.key()))
         };
         match kind {
-            Kind::Namespace => tasks.extend(sidecar::tasks_of_namespaces(view)),
+            Kind::Namespace => tasks.extend(all(Kind::ClusterSidecar, "")),
             Kind::Endpoints => tasks.push(ControllerTask::Control(Kind::Service, object.key())),
             // The name of a StatefulSet's claim is `TEMPLATE-SET-NUMBER`.
             Kind::PersistentVolumeClaim if after.is_none() => {

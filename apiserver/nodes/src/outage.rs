@@ -18,11 +18,6 @@ pub fn end(node: &Node, now: Time) -> Option<i64> {
     Some(now.seconds.saturating_sub(since.seconds).max(0))
 }
 
-/// Records the event that a node was marked as silent.
-pub fn tell_begin(recorder: &Recorder, node: &ObjectMeta, message: &str) {
-    recorder.of_node(node, ("Warning", "NodeSilent", message.to_owned()));
-}
-
 /// Records the event that a silent node is connected again. `seconds` is how long the node was marked; with `None`,
 /// nothing is recorded.
 pub fn tell_end(recorder: &Recorder, node: &ObjectMeta, seconds: Option<i64>) {

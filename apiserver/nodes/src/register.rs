@@ -10,7 +10,6 @@ use minipod_apiserver_storage::{Guard, Outcome, Write, error::ApiError, keys};
 use minipod_apiserver_tunnels::sessions::{SessionLocation, Sessions};
 use minipod_apiserver_write::{
     chain::WriteChain,
-    events::Recorder,
     registry::{Registry, Verdict},
     settings::ClusterCidr,
 };
@@ -39,7 +38,6 @@ pub struct Registrar {
     chain: Arc<WriteChain>,
     registry: Arc<Registry>,
     sessions: Arc<Sessions>,
-    recorder: Recorder,
     heartbeat_interval_ms: i64,
     ranges: Ranges,
     /// Held while a registration reads all ranges, so that the others wait for its result and do not read them too.
@@ -51,7 +49,6 @@ impl Registrar {
     pub fn new(chain: Arc<WriteChain>, sessions: Arc<Sessions>, heartbeat_interval_ms: i64) -> Registrar {
         Registrar {
             registry: Arc::clone(&chain.registry),
-            recorder: chain.recorder.clone(),
             chain,
             sessions,
             heartbeat_interval_ms,
@@ -102,7 +99,7 @@ impl Registrar {
             if let Some(known) = known
                 && let Some(refusal) = copies::refusal(known, request, self.agent_contact(name))
             {
-                self.recorder.of_node(known.meta(), ("Warning", "NameTaken", refusal.clone()));
+                self.chain.recorder.of_node(known.meta(), ("Warning", "NameTaken", refusal.clone()));
                 return Err(ApiError::Precondition(refusal));
             }
             self.sessions.note_contact(name);
@@ -177,8 +174,8 @@ impl Registrar {
             Ok(Verdict::put(object))
         });
         let object = written.await?.object;
-        outage::tell_end(&self.recorder, object.meta(), silent_seconds);
-        shutdown::tell_change(&self.recorder, was_shut_down, &object);
+        outage::tell_end(&self.chain.recorder, object.meta(), silent_seconds);
+        shutdown::tell_change(&self.chain.recorder, was_shut_down, &object);
         Ok(object)
     }
 
@@ -198,10 +195,8 @@ impl Registrar {
             let reading = self.reading_ranges.lock().await;
             let read = if self.ranges.is_known() { None } else { Some(self.given().await?) };
             let cache = &self.registry.cache;
-            let exists_or_has_pods = |node: &str| {
-                cache.get(Kind::Node, node).is_some()
-                    || cache.ledgers(std::iter::once(node)).into_iter().flatten().next().is_some()
-            };
+            let exists_or_has_pods =
+                |node: &str| cache.has(Kind::Node, node) || cache.ledgers(std::iter::once(node))[0].is_some();
             let Some(chosen) = self.ranges.choose(cidr, (name, previous_index), read, exists_or_has_pods) else {
                 continue;
             };

@@ -178,7 +178,7 @@ async fn run(
     let control = slot.sender.clone();
     let mut ended = slot.end.clone();
     let overtaken = Notify::new();
-    let (wakes, wake_requests) = wakes::channel();
+    let (wakes, wake_requests) = mpsc::channel(wakes::MAX_WAITING);
     let old_agent = (!hello.selects_pods).then(|| OldAgent::new(Arc::clone(&shared.registry.cache), node.clone()));
     let tables = AgentTables {
         routes: AgentRoutes::new(hello.routes_version),
@@ -206,7 +206,9 @@ async fn run(
         Some(Status::aborted(format!("another session of node {node} has begun at another API server")))
     };
     let must_end = async {
-        Some(match must_end(&mut ended).await {
+        // The wait does not fail, because a new session sends the reason before it drops the sender.
+        let why = ended.wait_for(Option::is_some).await.ok().and_then(|why| *why);
+        Some(match why.unwrap_or(Ending::Replaced) {
             Ending::Replaced => Status::aborted(format!("another session of node {node} has begun")),
             // The agent will try to register again. The API server refuses that, and the agent then ends its pods.
             Ending::Revoked => Status::unauthenticated(format!("node {node} was deleted, and its certificate with it")),
@@ -239,15 +241,6 @@ async fn run(
     let gone = Write::Delete(guard.key.clone());
     if let Err(error) = shared.registry.storage.txn(vec![guard], vec![gone]).await {
         tracing::debug!(node, %error, "the session's end is not written");
-    }
-}
-
-/// Waits until the session must end, and returns the reason.
-async fn must_end(end: &mut watch::Receiver<Option<Ending>>) -> Ending {
-    match end.wait_for(Option::is_some).await {
-        Ok(why) => why.unwrap_or(Ending::Replaced),
-        // This does not happen, because the new session sends the reason before it drops the sender.
-        Err(_) => Ending::Replaced,
     }
 }
 

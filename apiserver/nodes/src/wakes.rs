@@ -9,12 +9,7 @@ use tokio::sync::mpsc;
 use tonic::Status;
 
 /// The requests of one node that wait. A node repeats a dropped one after a second.
-const MAX_WAITING: usize = 1_024;
-
-/// The channel from the session's reader to [`run`].
-pub(super) fn channel() -> (mpsc::Sender<WakeRequest>, mpsc::Receiver<WakeRequest>) {
-    mpsc::channel(MAX_WAITING)
-}
+pub(super) const MAX_WAITING: usize = 1_024;
 
 /// Handles the requests of a node until the session ends.
 pub(super) async fn run(

@@ -42,11 +42,6 @@ impl Leader {
         Leader { registry, name, term, found: OnceLock::new(), renewed: Mutex::default() }
     }
 
-    /// Whether no other server leads, as far as the cache knows.
-    pub fn may_lead(&self) -> bool {
-        self.registry.cache.trouble().is_none() && self.is_free(self.registry.cache.leader().as_ref())
-    }
-
     fn is_free(&self, seen: Option<&LeaderSeen>) -> bool {
         let found = *self.found.get_or_init(|| seen.map_or(0, |seen| seen.revision));
         seen.is_none_or(|seen| {
@@ -57,8 +52,24 @@ impl Leader {
         })
     }
 
+    /// Lets the next server take over at once.
+    pub async fn resign(&self) {
+        if let Some(own) = self.registry.cache.leader().filter(|seen| seen.holder == self.name) {
+            let (guard, gone) = (Guard::new(keys::leader(), own.revision), Write::Delete(keys::leader()));
+            // If this fails, the next server only waits longer.
+            let _ = self.registry.storage.txn(vec![guard], vec![gone]).await;
+        }
+    }
+}
+
+impl Lead for Leader {
+    /// Whether no other server leads, as far as the cache knows.
+    fn may_lead(&self) -> bool {
+        self.registry.cache.trouble().is_none() && self.is_free(self.registry.cache.leader().as_ref())
+    }
+
     /// Takes or renews the lead if that is needed. Returns whether a plan that was made just now may be performed.
-    pub async fn confirm(&self) -> bool {
+    async fn confirm(&self) -> bool {
         let mut renewed = self.renewed.lock().await;
         let seen = self.registry.cache.leader();
         let is_ours = seen.as_ref().is_some_and(|seen| seen.holder == self.name);
@@ -75,24 +86,5 @@ impl Leader {
         // Right after a takeover this returns false, because the plan may have missed the previous leader's last
         // writes.
         is_ours && renewed.is_some()
-    }
-
-    /// Lets the next server take over at once.
-    pub async fn resign(&self) {
-        if let Some(own) = self.registry.cache.leader().filter(|seen| seen.holder == self.name) {
-            let (guard, gone) = (Guard::new(keys::leader(), own.revision), Write::Delete(keys::leader()));
-            // If this fails, the next server only waits longer.
-            let _ = self.registry.storage.txn(vec![guard], vec![gone]).await;
-        }
-    }
-}
-
-impl Lead for Leader {
-    fn may_lead(&self) -> bool {
-        Leader::may_lead(self)
-    }
-
-    async fn confirm(&self) -> bool {
-        Leader::confirm(self).await
     }
 }

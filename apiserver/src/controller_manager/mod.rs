@@ -28,6 +28,7 @@ use std::{
 use leader::Leader;
 use minipod_api_types::ClusterView;
 use minipod_apiserver_cache::{Cache, entry::CachedObject};
+use minipod_apiserver_claim_data::runner::Lead;
 use minipod_apiserver_grpc::usage::UsageApi;
 use minipod_apiserver_outbound::Outbound;
 use minipod_apiserver_storage::error::ApiError;
@@ -102,23 +103,36 @@ impl Controllers {
         &self.chain.registry.cache
     }
 
-    /// Writes the objects that every cluster needs, see [`setup`]. If `is_on` is true, it then runs the controllers
-    /// until the shutdown.
-    pub async fn run(self: Arc<Self>, is_on: bool, shutdown: Shutdown) {
-        let work = async {
-            setup::run(&self.chain, self.started).await;
-            if is_on {
-                let registry = Arc::clone(&self.chain.registry);
-                tokio::join!(
-                    runner::run(Arc::clone(&self), registry, self.queue_metrics.clone()),
-                    self.check_stopped()
-                );
+    /// Runs until the shutdown. The work begins again when the cluster's settings for it change.
+    pub async fn run(self: Arc<Self>, shutdown: Shutdown) {
+        let settings = &self.chain.registry.settings;
+        let follow_settings = async {
+            loop {
+                let known = settings.until(|_| true).await;
+                let changed =
+                    settings.until(|now| now.has_controllers != known.has_controllers || now.services != known.services);
+                // The controllers may end at any moment, as they do when their process is killed.
+                tokio::select! {
+                    () = self.work(known.has_controllers) => {}
+                    _ = changed => {}
+                }
             }
         };
         tokio::select! {
-            () = work => {}
+            () = follow_settings => {}
             () = shutdown.asked() => self.leader.resign().await,
         }
+    }
+
+    /// Writes the objects that every cluster needs, see [`setup`]. If `is_on` is true, it then runs the controllers.
+    /// It never returns.
+    async fn work(self: &Arc<Self>, is_on: bool) {
+        setup::run(&self.chain, self.started).await;
+        if is_on {
+            let (registry, metrics) = (Arc::clone(&self.chain.registry), self.queue_metrics.clone());
+            tokio::join!(runner::run(Arc::clone(self), registry, metrics), self.check_stopped());
+        }
+        std::future::pending().await
     }
 
     /// Drops what the controllers remember of a removed object.

@@ -3,11 +3,7 @@
 mod cluster_flags;
 mod flags;
 
-use std::{
-    ffi::OsString,
-    path::{Path, PathBuf},
-    process::ExitCode,
-};
+use std::{ffi::OsString, path::PathBuf, process::ExitCode};
 
 use clap::Parser;
 use flags::{Args, FlagsError};
@@ -92,15 +88,13 @@ async fn serve(args: Args) -> Result<(), MainError> {
         eprintln!("minipod-apiserver has its secure port at https://{secure}");
     }
     if let Some(path) = args.port_file {
-        write_port(&path, running.address.port()).map_err(|source| MainError::PortFile { path, source })?;
+        // The rename ensures that a process that waits for the file never sees half of it.
+        let text = format!("{}\n", running.address.port());
+        let written = replace(&path, &path.with_extension("new"), text.as_bytes(), ReadableBy::Umask, Fsync::Nothing);
+        written.map_err(|source| MainError::PortFile { path, source })?;
     }
     // The task always returns a result: a panic aborts the process, and nobody cancels the task.
     let outcome = running.ended.await.unwrap_or(Ok(()));
     telemetry::flush();
     Ok(outcome?)
-}
-
-/// Writes the port file atomically, by a rename, so that a process that waits for the file never sees half of it.
-fn write_port(path: &Path, port: u16) -> std::io::Result<()> {
-    replace(path, &path.with_extension("new"), format!("{port}\n").as_bytes(), ReadableBy::Umask, Fsync::Nothing)
 }

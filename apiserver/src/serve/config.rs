@@ -12,7 +12,6 @@ use minipod_apiserver_write::{
 };
 use minipod_store::{members::Members, peer::tls::TlsFiles};
 
-use super::StartError;
 use crate::tasks::snapshots::Schedule;
 
 /// The store of the cluster's objects.
@@ -83,18 +82,6 @@ pub struct StoreListen {
 }
 
 impl StoreListen {
-    /// Checks that other machines cannot use the store without a certificate. Every client of the store can read and
-    /// write everything.
-    ///
-    /// # Errors
-    /// [`StartError::Exposed`] if there is no TLS and the address is not a loopback address.
-    pub(super) fn check(&self) -> Result<(), StartError> {
-        if self.tls.is_none() && !self.address.ip().is_loopback() {
-            return Err(StartError::Exposed { address: self.address });
-        }
-        Ok(())
-    }
-
     /// The URL for clients.
     pub(super) fn url(&self) -> String {
         format!("{}://{}", if self.tls.is_some() { "https" } else { "http" }, self.address)

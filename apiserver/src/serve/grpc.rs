@@ -52,7 +52,7 @@ use tonic_health::{
 };
 use tower::Layer;
 
-use super::{Config, NodeTables, Parts, StartError, StoreAt, upgrades};
+use super::{Config, Parts, StartError, StoreAt, upgrades};
 
 /// Interval of the pings to each client. If a client does not answer within [`PING_PATIENCE`], its connection is
 /// closed, which ends its sessions and watches. The timer wakes up even a connection that needs no ping. With this
@@ -102,7 +102,7 @@ pub async fn serve(
 pub fn services(
     parts: &Parts,
     config: &Config,
-    tables: NodeTables,
+    of_sessions: session::Shared,
     health: HealthReporter,
 ) -> Result<Services, StartError> {
     let registry = || Arc::clone(&parts.registry);
@@ -122,7 +122,7 @@ pub fn services(
     services.add_service(HealthServer::new(HealthService::from_health_reporter(health)));
     services.add_service(reflection.build_v1()?);
     services.add_service(encoded::Objects::new(objects));
-    services.add_service(encoded::Nodes::new(Arc::new(nodes(parts, config, tables))));
+    services.add_service(encoded::Nodes::new(Arc::new(nodes(parts, of_sessions))));
     services.add_service(SchedulingServer::new(scheduling).max_decoding_message_size(REQUEST_LIMIT_BYTES));
     services.add_service(ExplainingServer::new(explaining).max_decoding_message_size(EXPLANATION_LIMIT_BYTES));
     services.add_service(PodAccessServer::new(pod_access).max_decoding_message_size(REQUEST_LIMIT_BYTES));
@@ -165,22 +165,9 @@ pub fn services(
 }
 
 /// The service for the nodes' agents.
-fn nodes(parts: &Parts, config: &Config, (routes, rules, policies): NodeTables) -> NodesApi {
-    let heartbeat = (config.node_grace / 3).min(Duration::from_secs(5));
+fn nodes(parts: &Parts, shared: session::Shared) -> NodesApi {
+    let heartbeat = (shared.grace / 3).min(Duration::from_secs(5));
     let heartbeat_ms = i64::try_from(heartbeat.as_millis()).unwrap_or(5_000);
-    let (registry, sessions, recorder) = (&parts.registry, &parts.sessions, &parts.chain.recorder);
-    let registrar = Registrar::new(Arc::clone(&parts.chain), Arc::clone(sessions), heartbeat_ms);
-    let shared = session::Shared {
-        registry: Arc::clone(registry),
-        sessions: Arc::clone(sessions),
-        recorder: recorder.clone(),
-        begun_sessions: parts.begun_sessions.clone(),
-        routes,
-        rules,
-        policies,
-        gateway: parts.gateway.subscribe(),
-        addresses: parts.addresses.subscribe(),
-        grace: config.node_grace,
-    };
+    let registrar = Registrar::new(Arc::clone(&parts.chain), Arc::clone(&parts.sessions), heartbeat_ms);
     NodesApi::new(registrar, Arc::clone(&parts.chain.access), Arc::new(shared), Arc::clone(&parts.tunnels))
 }

@@ -50,7 +50,7 @@ use minipod_apiserver_claim_data as claim_data;
 use minipod_apiserver_grpc::usage::UsageApi;
 use minipod_apiserver_ingress::table::GatewayTable;
 use minipod_apiserver_members::{Members, cluster_keys::Keeper};
-use minipod_apiserver_nodes::{RouteTable, network::RuleTables, policies::PolicyTables};
+use minipod_apiserver_nodes::{RouteTable, session::Shared};
 use minipod_apiserver_outbound::Outbound;
 use minipod_apiserver_pki::PkiSlot;
 use minipod_apiserver_tunnels::{
@@ -116,9 +116,6 @@ pub struct Running {
     /// Ends when the server has ended.
     pub ended: JoinHandle<Result<(), ServeError>>,
 }
-
-/// The tables that the nodes receive: first the routes between nodes, then the Services and NetworkPolicies.
-type NodeTables = (watch::Receiver<Arc<RouteTable>>, RuleTables, PolicyTables);
 
 /// The parts that the loops and the services share.
 struct Parts {
@@ -225,11 +222,11 @@ async fn start_parts(config: Config, shutdown: Shutdown) -> Result<Running, Star
         None => None,
     };
     let reporter = HealthReporter::new();
-    let tables = parts.start_loops(&config, queue, reporter.clone(), &shutdown);
+    let of_sessions = parts.start_loops(&config, queue, reporter.clone(), &shutdown);
     let (plain, secure) = (ports.plain_address, ports.secure_address);
     parts.start_leading(&config, &shutdown);
     parts.start_controllers(secure, new_sessions, &shutdown);
-    let services = grpc::services(&parts, &config, tables, reporter)?;
+    let services = grpc::services(&parts, &config, of_sessions, reporter)?;
     parts.start_pki(&config, &shutdown);
     let connections = ports.open(parts.pki.clone(), &shutdown);
     let open_port = plain.filter(|_| matches!(config.listen, Some((_, PlainRule::Everybody))));
@@ -263,25 +260,6 @@ async fn serve(
     outcome
 }
 
-/// Runs the controllers while the cluster's settings ask for them, until the shutdown.
-async fn run_controllers(controllers: Arc<Controllers>, settings: SettingsSlot, shutdown: Shutdown) {
-    loop {
-        let known = tokio::select! {
-            known = settings.until(|_| true) => known,
-            () = shutdown.asked() => return,
-        };
-        let work = async {
-            Arc::clone(&controllers).run(known.has_controllers, shutdown.clone()).await;
-            shutdown.asked().await;
-        };
-        // The controllers may end at any moment, as they do when their process is killed.
-        tokio::select! {
-            () = work => return,
-            _ = settings.until(|now| now.has_controllers != known.has_controllers || now.services != known.services) => {}
-        }
-    }
-}
-
 impl Parts {
     /// Starts the work that only the leader performs.
     fn start_leading(&self, config: &Config, shutdown: &Shutdown) {
@@ -301,7 +279,7 @@ impl Parts {
             tasks::site_certificates::run(chain, self.pki.clone(), self.gateway.subscribe(), leader),
             shutdown,
         );
-        tokio::spawn(run_controllers(controllers, self.registry.settings.clone(), shutdown.clone()));
+        tokio::spawn(controllers.run(shutdown.clone()));
     }
 
     /// Starts the controllers that every server runs. `secure` is the address of the secure port.
@@ -361,9 +339,9 @@ impl Parts {
         }
     }
 
-    /// Starts the tasks that run for the life of the process. Returns the tables for the nodes, which these tasks keep
-    /// up to date.
-    fn start_loops(&self, config: &Config, queue: Queue, reporter: HealthReporter, shutdown: &Shutdown) -> NodeTables {
+    /// Starts the tasks that run for the life of the process. Returns the parts for the nodes' sessions, whose tables
+    /// these tasks keep up to date.
+    fn start_loops(&self, config: &Config, queue: Queue, reporter: HealthReporter, shutdown: &Shutdown) -> Shared {
         let registry = || Arc::clone(&self.registry);
         let chain = || Arc::clone(&self.chain);
         let cache = || Arc::clone(&self.registry.cache);
@@ -393,6 +371,17 @@ impl Parts {
         if let Some(keep) = config.keep_history {
             tasks::spawn(tasks::compaction::run(storage(), cache(), keep), shutdown);
         }
-        (routes, rules, policies)
+        Shared {
+            registry: registry(),
+            sessions: sessions(),
+            recorder: recorder(),
+            begun_sessions: self.begun_sessions.clone(),
+            routes,
+            rules,
+            policies,
+            gateway: self.gateway.subscribe(),
+            addresses: self.addresses.subscribe(),
+            grace,
+        }
     }
 }

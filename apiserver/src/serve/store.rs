@@ -137,8 +137,11 @@ async fn open_embedded(
     // Bind the address first, so that a wrong one is reported before the directory is changed.
     let listener = match &config.store_listen {
         Some(wanted) => {
-            wanted.check()?;
             if wanted.tls.is_none() {
+                // Every client of the store can read and write everything.
+                if !wanted.address.ip().is_loopback() {
+                    return Err(StartError::Exposed { address: wanted.address });
+                }
                 tracing::warn!(
                     address = %wanted.address,
                     "--store-listen has no TLS: every user of this machine can read and write the store; give --store-cert-file"

@@ -151,7 +151,9 @@ impl Watcher<'_> {
             if let Err(error) = self.mark_silent(&nodes).await {
                 tracing::warn!(%error, "a silent node cannot be marked yet");
             }
-            remover.check().await;
+            if let Err(error) = remover.empty_lost().await {
+                tracing::warn!(%error, "a pod cannot be taken from its node yet");
+            }
         }
     }
 
@@ -221,7 +223,7 @@ impl Watcher<'_> {
             // If another API server has marked the node first, that server records the event.
             Ok(written) if is_marked => {
                 tracing::warn!(node = name, "the node is silent: not ready");
-                outage::tell_begin(self.recorder, written.object.meta(), &message);
+                self.recorder.of_node(written.object.meta(), ("Warning", "NodeSilent", message.clone()));
             }
             Ok(_) | Err(ApiError::NotFound { .. } | ApiError::Overtaken(_)) => {}
             Err(error) => return Err(error),
@@ -296,13 +298,9 @@ async fn write_summary(
 
 /// Deletes the session records of deleted nodes that have no session on any server.
 async fn forget_sessions(registry: &Registry, sessions: &Sessions) -> Result<(), ApiError> {
-    let orphaned = registry.cache.orphaned_sessions();
-    if orphaned.is_empty() {
-        return Ok(());
-    }
-    let replicas = registry.cache.replicas();
-    for (node, revision) in orphaned {
-        if sessions.locate(&node) == SessionLocation::Here || replicas.values().any(|seen| seen.nodes.contains(&node)) {
+    for (node, revision) in registry.cache.orphaned_sessions() {
+        let is_held = registry.cache.has_replica(|seen| seen.nodes.contains(&node));
+        if is_held || sessions.locate(&node) == SessionLocation::Here {
             continue;
         }
         let key = keys::session(&node);

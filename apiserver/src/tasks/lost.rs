@@ -46,16 +46,9 @@ impl<'a> Remover<'a> {
         Remover { registry, sessions, recorder, grace, deleted: HashMap::new(), blocked_nodes: HashSet::new() }
     }
 
-    /// Moves or deletes all pods that must leave existing nodes now. The next call retries after a failure.
-    pub(super) async fn check(&mut self) {
-        let nodes = self.registry.cache.troubled_nodes();
-        if let Err(error) = self.empty_lost(&nodes).await {
-            tracing::warn!(%error, "a pod cannot be taken from its node yet");
-        }
-    }
-
-    /// Moves the pods of the lost nodes.
-    async fn empty_lost(&mut self, nodes: &[Arc<CachedObject>]) -> Result<(), ApiError> {
+    /// Moves or deletes the pods that must leave lost nodes now. The next call retries after a failure.
+    pub(super) async fn empty_lost(&mut self) -> Result<(), ApiError> {
+        let nodes = &self.registry.cache.troubled_nodes();
         let already_reported = std::mem::take(&mut self.blocked_nodes);
         let mut heard = None;
         for (entry, node) in nodes.iter().filter_map(|entry| Some((entry, entry.object.as_node()?))) {

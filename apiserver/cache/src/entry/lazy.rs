@@ -76,16 +76,6 @@ impl LazyObject {
         self.decoded.take().map_or_else(|| self.decode(), |decoded| decoded.into_object())
     }
 
-    /// A copy that is not decoded.
-    pub(super) fn undecoded(&self) -> LazyObject {
-        LazyObject { encoded: self.encoded.clone(), decoded: OnceLock::new(), ..*self }
-    }
-
-    /// The same object with other bytes, which must differ only in the resourceVersion. It is not decoded.
-    pub(super) fn with_bytes(&self, encoded: Bytes) -> LazyObject {
-        LazyObject { encoded, ..self.undecoded() }
-    }
-
     fn decode(&self) -> Object {
         self.expect_valid(Object::decode_inner(self.kind, &self.encoded))
     }
@@ -117,7 +107,7 @@ mod tests {
         for kind in Kind::ALL {
             let mut object = Object::empty(kind);
             object.meta_mut().expect("metadata").labels.insert("app".into(), "web".into());
-            let lazy = LazyObject::new(kind, object.encode_inner().into(), object.clone()).undecoded();
+            let lazy = LazyObject::from_bytes(kind, object.encode_inner().into());
             assert_eq!((&*lazy.labels(), &*lazy.peek()), (&object.meta().labels, &object), "{kind}");
             assert!(!lazy.is_decoded(), "{kind}");
             assert!(*lazy == object && lazy.is_decoded(), "{kind}");

@@ -64,17 +64,14 @@ impl CachedObject {
     pub(crate) fn undecoded_from(kind: Kind, key: &str, value: &[u8], revision: i64) -> Result<CachedObject, ApiError> {
         // The whole object is decoded, because `LazyObject` relies on valid bytes.
         let outline = Outline::of(&decode_object(kind, key, value)?);
-        Ok(CachedObject::with_outline(kind, key, outline, with_revision(value, revision), revision))
+        let inner = with_revision(value, revision);
+        Ok(CachedObject::from_parts(key, LazyObject::from_bytes(kind, inner.clone()), outline, inner, revision))
     }
 
     /// As [`CachedObject::undecoded_from`], without decoding: `outline` must be that of `value`.
     pub(crate) fn from_outline(kind: Kind, key: &str, outline: Outline, value: Vec<u8>, revision: i64) -> CachedObject {
-        CachedObject::with_outline(kind, key, outline, append_revision(value, revision), revision)
-    }
-
-    fn with_outline(kind: Kind, key: &str, outline: Outline, inner: Bytes, revision: i64) -> CachedObject {
-        let object = LazyObject::from_bytes(kind, inner.clone());
-        CachedObject::from_parts(key, object, outline, inner, revision)
+        let inner = append_revision(value, revision);
+        CachedObject::from_parts(key, LazyObject::from_bytes(kind, inner.clone()), outline, inner, revision)
     }
 
     fn from_parts(key: &str, object: LazyObject, outline: Outline, inner: Bytes, revision: i64) -> CachedObject {
@@ -112,24 +109,18 @@ impl CachedObject {
 
     /// A copy that has only the encoded object, until somebody uses `object`.
     pub(crate) fn undecoded(&self) -> CachedObject {
-        self.with_object(self.object.undecoded())
+        self.with_bytes(self.inner.clone())
     }
 
-    fn with_object(&self, object: LazyObject) -> CachedObject {
-        CachedObject {
-            object,
-            outline: Arc::clone(&self.outline),
-            key: self.key.clone(),
-            inner: self.inner.clone(),
-            ..*self
-        }
+    /// `inner` may differ from this state's bytes only in the resourceVersion.
+    fn with_bytes(&self, inner: Bytes) -> CachedObject {
+        let object = LazyObject::from_bytes(self.object.stored_kind(), inner.clone());
+        CachedObject { object, outline: Arc::clone(&self.outline), key: self.key.clone(), inner, ..*self }
     }
 
     /// The same state with a later revision as its resourceVersion.
     pub(crate) fn at_revision(&self, revision: i64) -> CachedObject {
-        let inner = with_revision(&self.inner, revision);
-        let object = self.object.with_bytes(inner.clone());
-        CachedObject { inner, revision, ..self.with_object(object) }
+        CachedObject { revision, ..self.with_bytes(with_revision(&self.inner, revision)) }
     }
 
     /// The content in its type, which stays parsed as long as the object stays decoded. `None` for another kind.

@@ -171,7 +171,14 @@ impl Brake {
         if plan.writes.is_empty() && !self.is_suspect {
             self.creations.clear();
         }
-        let of_updates = self.hold_updates(plan, context);
+        let mut of_updates = Vec::new();
+        if !self.updates.is_empty() {
+            plan.writes.retain(|write| {
+                let Some(hold) = self.hold_of_update(write, context) else { return true };
+                of_updates.push(hold);
+                false
+            });
+        }
         let of_creations = self.hold_creations(plan, subject, context);
         self.refusal = of_creations.as_ref().map(|hold| hold.message.clone());
         for hold in of_creations.into_iter().chain(of_updates) {
@@ -214,18 +221,6 @@ impl Brake {
                 }
             }
         }
-    }
-
-    fn hold_updates(&self, plan: &mut ControllerPlan, context: &PlanContext) -> Vec<Hold> {
-        let mut holds = Vec::new();
-        if !self.updates.is_empty() {
-            plan.writes.retain(|write| {
-                let Some(hold) = self.hold_of_update(write, context) else { return true };
-                holds.push(hold);
-                false
-            });
-        }
-        holds
     }
 
     fn hold_of_update(&self, write: &PlannedWrite, context: &PlanContext) -> Option<Hold> {

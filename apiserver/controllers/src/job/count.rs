@@ -66,8 +66,8 @@ pub(super) struct Tally<'a> {
     pub index_failures: BTreeMap<i64, i64>,
     /// The message of a rule that fails the whole Job.
     pub fatal: Option<String>,
-    /// Whether any pod still has the finalizer.
-    is_tracking: bool,
+    /// Whether all pods are counted: none still has the finalizer.
+    pub is_settled: bool,
 }
 
 pub(super) fn is_tracked(pod: &Object) -> bool {
@@ -106,7 +106,7 @@ impl<'a> Tally<'a> {
             has_limit_per_index: spec.backoff_limit_per_index.is_some(),
             completed_indexes: stored_completed.clone(),
             failed_indexes: stored_failed.clone(),
-            is_tracking: !tracked.is_empty(),
+            is_settled: tracked.is_empty(),
             ..Tally::default()
         };
         let (has_succeeded, has_failed) = (conditions.is_true(SUCCESS.0), conditions.is_true(FAILURE.0));
@@ -171,11 +171,6 @@ impl<'a> Tally<'a> {
 
     pub fn successes(&self) -> i64 {
         if self.is_indexed { count(&self.completed_indexes) } else { self.succeeded.total() }
-    }
-
-    /// Whether all pods are counted.
-    pub fn is_settled(&self) -> bool {
-        !self.is_tracking
     }
 
     /// The counts for the Job's status.

@@ -85,7 +85,7 @@ pub(crate) fn plan(job: &StoredJob, context: &PlanContext, plan: &mut Controller
 fn finish(owned: &[SharedObject], tally: &Tally, conditions: &mut Conditions, plan: &mut ControllerPlan) {
     let (target, last) = if conditions.is_true(FAILURE.0) { FAILURE } else { SUCCESS };
     plan.delete_pods(tally.active.iter().map(|(pod, _)| *pod), "the job has its result");
-    if tally.is_settled() && pods::pods(owned).all(|(_, pod)| pod.is_terminal()) {
+    if tally.is_settled && pods::pods(owned).all(|(_, pod)| pod.is_terminal()) {
         let reason = conditions.reason(target).to_owned();
         let message = conditions.message(target).to_owned();
         conditions.set(last, "True", &reason, &message);

@@ -40,7 +40,7 @@ use self::{
 };
 pub use self::{member::Setbacks, memory::ReleaseMemory, templates::Tried};
 use crate::{
-    ClusterView, ControllerPlan, ControllerTask, ObjectRef, PlanContext, PlannedWrite, SharedObject,
+    ControllerPlan, ControllerTask, ObjectRef, PlanContext, PlannedWrite, SharedObject,
     owner::StoredDocument,
 };
 
@@ -175,11 +175,4 @@ pub fn task_of_source(source: &str, namespace: &str) -> Option<ControllerTask> {
     let (kind, name) = source.split_once('/')?;
     let kind = Kind::from_name(kind)?;
     Some(ControllerTask::Control(kind, if kind.namespaced() { format!("{namespace}/{name}") } else { name.to_owned() }))
-}
-
-/// The tasks after a namespace's labels have changed.
-pub(crate) fn tasks_of_namespaces(view: &dyn ClusterView) -> impl Iterator<Item = ControllerTask> {
-    view.list(Kind::ClusterSidecar, "")
-        .into_iter()
-        .map(|object| ControllerTask::Control(Kind::ClusterSidecar, object.key()))
 }

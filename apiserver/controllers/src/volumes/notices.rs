@@ -28,15 +28,8 @@ impl Notice {
     /// A notice of the severity `Warning`.
     #[must_use]
     pub fn warning(kind: Kind, meta: &ObjectMeta, reason: &'static str, message: String) -> Notice {
-        Notice {
-            kind,
-            namespace: meta.namespace.clone(),
-            name: meta.name.clone(),
-            uid: meta.uid.clone(),
-            severity: "Warning",
-            reason,
-            message,
-        }
+        let (namespace, name, uid) = (meta.namespace.clone(), meta.name.clone(), meta.uid.clone());
+        Notice { kind, namespace, name, uid, severity: "Warning", reason, message }
     }
 
     fn normal(self) -> Notice {
