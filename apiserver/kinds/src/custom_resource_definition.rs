@@ -21,11 +21,7 @@ impl Strategy for DefinitionStrategy {
         ..KindFacts::DEFAULT
     };
 
-    fn prepare_create(&self, new: &mut ObjectDraft, _: &WriteContext) {
-        derive_status(new);
-    }
-
-    fn prepare_update(&self, _: &ObjectDraft, new: &mut ObjectDraft, _: &WriteContext) {
+    fn prepare_write(&self, _: Option<&ObjectDraft>, new: &mut ObjectDraft, _: &WriteContext) {
         derive_status(new);
     }
 

@@ -14,11 +14,7 @@ impl Strategy for DeploymentStrategy {
         ..KindFacts::DEFAULT
     };
 
-    fn prepare_create(&self, new: &mut ObjectDraft, context: &WriteContext) {
+    fn prepare_write(&self, _: Option<&ObjectDraft>, new: &mut ObjectDraft, context: &WriteContext) {
         sleep::enforce(new, context);
-    }
-
-    fn prepare_update(&self, _: &ObjectDraft, new: &mut ObjectDraft, context: &WriteContext) {
-        self.prepare_create(new, context);
     }
 }

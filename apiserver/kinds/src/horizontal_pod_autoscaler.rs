@@ -9,13 +9,9 @@ pub struct HorizontalPodAutoscalerStrategy;
 impl Strategy for HorizontalPodAutoscalerStrategy {
     type Resource = ObjectDraft;
 
-    fn prepare_create(&self, new: &mut ObjectDraft, context: &WriteContext) {
+    fn prepare_write(&self, _: Option<&ObjectDraft>, new: &mut ObjectDraft, context: &WriteContext) {
         if context.client.is_some() && dormant::has_later_features(&new.typed::<HorizontalPodAutoscaler>().spec) {
             dormant::enforce(new.meta_mut());
         }
-    }
-
-    fn prepare_update(&self, _: &ObjectDraft, new: &mut ObjectDraft, context: &WriteContext) {
-        self.prepare_create(new, context);
     }
 }

@@ -30,7 +30,7 @@ impl Strategy for PriorityClassStrategy {
     }
 
     fn prepare_delete(&self, class: &mut PriorityClass) -> Result<(), RuleError> {
-        if BUILT_IN_CLASSES.contains(&(class.name(), class.value)) {
+        if self.needs_cleanup(class) {
             let name = class.name();
             return Err(RuleError::Forbidden(format!("{name} is a system priority class and cannot be deleted")));
         }

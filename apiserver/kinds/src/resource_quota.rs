@@ -13,18 +13,10 @@ impl Strategy for ResourceQuotaStrategy {
     type Resource = ObjectDraft;
     const FACTS: KindFacts = KindFacts { is_shown_when_gone: true, ..KindFacts::DEFAULT };
 
-    fn prepare_create(&self, new: &mut ObjectDraft, _: &WriteContext) {
-        enforce(new);
-    }
-
-    fn prepare_update(&self, _: &ObjectDraft, new: &mut ObjectDraft, context: &WriteContext) {
-        if context.client.is_some() {
-            enforce(new);
+    fn prepare_write(&self, old: Option<&ObjectDraft>, new: &mut ObjectDraft, context: &WriteContext) {
+        if old.is_none() || context.client.is_some() {
+            let marks = dormant::quota_marks(&new.typed::<ResourceQuota>().spec);
+            new.meta_mut().annotations.extend(marks);
         }
     }
-}
-
-fn enforce(new: &mut ObjectDraft) {
-    let marks = dormant::quota_marks(&new.typed::<ResourceQuota>().spec);
-    new.meta_mut().annotations.extend(marks);
 }

@@ -10,13 +10,9 @@ pub struct SecretStrategy;
 impl Strategy for SecretStrategy {
     type Resource = Secret;
 
-    fn prepare_create(&self, new: &mut Secret, context: &WriteContext) {
+    fn prepare_write(&self, _: Option<&Secret>, new: &mut Secret, context: &WriteContext) {
         if context.client.is_some() && new.r#type == dormant::TOKEN_SECRET {
             dormant::enforce(new.meta_mut());
         }
-    }
-
-    fn prepare_update(&self, _: &Secret, new: &mut Secret, context: &WriteContext) {
-        self.prepare_create(new, context);
     }
 }

@@ -33,14 +33,16 @@ impl Strategy for SidecarStrategy {
     type Resource = ObjectDraft;
     const FACTS: KindFacts = KindFacts { generation: Generation::CountsSpec, ..KindFacts::DEFAULT };
 
-    fn prepare_create(&self, new: &mut ObjectDraft, context: &WriteContext) {
-        record(None, new, context);
-    }
-
-    fn prepare_update(&self, old: &ObjectDraft, new: &mut ObjectDraft, context: &WriteContext) {
-        // Another spelling of the same template is no new revision.
-        new.keep_spelling(old);
-        record(Some(old), new, context);
+    /// Notes a new revision in the status. An invalid spec gets none, so that its problems are not reported twice.
+    fn prepare_write(&self, old: Option<&ObjectDraft>, new: &mut ObjectDraft, context: &WriteContext) {
+        if let Some(old) = old {
+            // Another spelling of the same template is no new revision.
+            new.keep_spelling(old);
+        }
+        if let Some(mut sidecar) = read(new).filter(|_| check_by_schema(Rules::All, old, new).is_ok()) {
+            record_spec(&mut sidecar, old.and_then(read).map(|old| old.spec).as_ref(), context.now);
+            new.set_status(json!(sidecar.status));
+        }
     }
 
     fn validate(&self, old: Option<&ObjectDraft>, new: &ObjectDraft) -> Vec<Problem> {
@@ -68,14 +70,6 @@ impl Strategy for SidecarStrategy {
 
 fn read(sidecar: &ObjectDraft) -> Option<Sidecar> {
     sidecar.read().ok()
-}
-
-/// Notes a new revision in the status. An invalid spec gets none, so that its problems are not reported twice.
-fn record(old: Option<&ObjectDraft>, new: &mut ObjectDraft, context: &WriteContext) {
-    if let Some(mut sidecar) = read(new).filter(|_| check_by_schema(Rules::All, old, new).is_ok()) {
-        record_spec(&mut sidecar, old.and_then(read).map(|old| old.spec).as_ref(), context.now);
-        new.set_status(json!(sidecar.status));
-    }
 }
 
 /// Gives a problem of the example pod its path in the Sidecar.
@@ -178,18 +172,12 @@ fn check_files(template: &Template, problems: &mut Vec<Problem>) {
     for path in files.keys() {
         let mut others = files.keys().filter(|other| *other != path).chain(mounts());
         if !path.strip_prefix('/').is_some_and(|names| names.split('/').all(is_name)) {
-            problems.push(Problem::found(
-                "spec.files",
-                path,
-                "want the absolute path of a file, such as /etc/app.conf",
-            ));
+            let advice = "want the absolute path of a file, such as /etc/app.conf";
+            problems.push(Problem::found("spec.files", path, advice));
         } else if let Some(other) = others.find(|other| contains(path, other) || contains(other, path)) {
             // The mount point of a file would be written into the volume, which may be the app's.
-            problems.push(Problem::found(
-                "spec.files",
-                path,
-                format!("want a path that is not at, above or below the file or mount {other:?}"),
-            ));
+            let advice = format!("want a path that is not at, above or below the file or mount {other:?}");
+            problems.push(Problem::found("spec.files", path, advice));
         }
     }
 }

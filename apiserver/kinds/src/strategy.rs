@@ -61,6 +61,9 @@ pub trait Strategy: Sync {
     /// Keeps the fields that an update of the whole object cannot change, or need not repeat.
     fn prepare_update(&self, _old: &Self::Resource, _new: &mut Self::Resource, _context: &WriteContext) {}
 
+    /// Runs after each of the two methods above, for a rule that holds in both. `old` is `None` for a new object.
+    fn prepare_write(&self, _old: Option<&Self::Resource>, _new: &mut Self::Resource, _context: &WriteContext) {}
+
     /// Copies the fields of a subresource into `new`, a copy of the stored object. A document of a kind with the mark
     /// `Status` has its new status already.
     fn prepare_subresource(
@@ -175,12 +178,14 @@ impl<S: Strategy> AnyStrategy for S {
     fn prepare_create(&self, new: &mut ObjectDraft, context: &WriteContext) {
         if let Some(new) = S::Resource::of_mut(new) {
             Strategy::prepare_create(self, new, context);
+            self.prepare_write(None, new, context);
         }
     }
 
     fn prepare_update(&self, old: &ObjectDraft, new: &mut ObjectDraft, context: &WriteContext) {
         if let (Some(old), Some(new)) = (S::Resource::of(old), S::Resource::of_mut(new)) {
             Strategy::prepare_update(self, old, new, context);
+            self.prepare_write(Some(old), new, context);
         }
     }
 

@@ -20,13 +20,9 @@ impl Strategy for ValidatingAdmissionPolicyStrategy {
         ..KindFacts::DEFAULT
     };
 
-    fn prepare_create(&self, new: &mut ObjectDraft, _: &WriteContext) {
-        prepare(None, new);
-    }
-
-    fn prepare_update(&self, old: &ObjectDraft, new: &mut ObjectDraft, context: &WriteContext) {
-        if context.client.is_some() {
-            prepare(Some(old), new);
+    fn prepare_write(&self, old: Option<&ObjectDraft>, new: &mut ObjectDraft, context: &WriteContext) {
+        if old.is_none() || context.client.is_some() {
+            prepare(old, new);
         }
     }
 

@@ -58,11 +58,8 @@ fn optional_limit(path: &str, value: &str, example: &str) -> Option<Problem> {
 fn problems(own_name: &str, spec: &DestinationSpec) -> Vec<Problem> {
     let mut found = Vec::new();
     if own_name.len() > MAX_DESTINATION_CHARS {
-        found.push(Problem::invalid(
-            "metadata.name",
-            own_name,
-            format!("want at most {MAX_DESTINATION_CHARS} characters"),
-        ));
+        let wanted = format!("want at most {MAX_DESTINATION_CHARS} characters");
+        found.push(Problem::invalid("metadata.name", own_name, wanted));
     }
     for (index, namespace) in spec.namespaces.iter().enumerate() {
         found.extend(name(format!("spec.namespaces[{index}]"), namespace, dns_label));

@@ -26,12 +26,8 @@ impl Strategy for BackupPlanStrategy {
         ..KindFacts::DEFAULT
     };
 
-    fn prepare_create(&self, new: &mut ObjectDraft, context: &WriteContext) {
-        set_author(None, new, context);
-    }
-
-    fn prepare_update(&self, old: &ObjectDraft, new: &mut ObjectDraft, context: &WriteContext) {
-        set_author(Some(old), new, context);
+    fn prepare_write(&self, old: Option<&ObjectDraft>, new: &mut ObjectDraft, context: &WriteContext) {
+        set_author(old, new, context);
     }
 
     fn validate(&self, old: Option<&ObjectDraft>, new: &ObjectDraft) -> Vec<Problem> {
@@ -75,11 +71,8 @@ fn problems(plan: &ObjectDraft, spec: &PlanSpec, stored: &PlanSpec) -> Vec<Probl
     found.extend(of_hooks("spec.hooks", &spec.hooks, &stored.hooks, is_of_cluster));
     found.extend(of_hooks("spec.afterHooks", &spec.after_hooks, &[], is_of_cluster));
     if spec.exclude.len() > MAX_EXCLUSIONS {
-        found.push(Problem::invalid(
-            "spec.exclude",
-            spec.exclude.len(),
-            format!("want at most {MAX_EXCLUSIONS} items"),
-        ));
+        let wanted = format!("want at most {MAX_EXCLUSIONS} items");
+        found.push(Problem::invalid("spec.exclude", spec.exclude.len(), wanted));
     }
     for (index, exclusion) in spec.exclude.iter().enumerate() {
         found.extend(of_exclusion(&format!("spec.exclude[{index}]"), exclusion, is_of_cluster));

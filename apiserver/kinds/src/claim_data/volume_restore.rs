@@ -20,12 +20,8 @@ impl Strategy for VolumeRestoreStrategy {
         ..KindFacts::DEFAULT
     };
 
-    fn prepare_create(&self, new: &mut ObjectDraft, context: &WriteContext) {
-        set_author(None, new, context);
-    }
-
-    fn prepare_update(&self, old: &ObjectDraft, new: &mut ObjectDraft, context: &WriteContext) {
-        set_author(Some(old), new, context);
+    fn prepare_write(&self, old: Option<&ObjectDraft>, new: &mut ObjectDraft, context: &WriteContext) {
+        set_author(old, new, context);
     }
 
     fn validate(&self, old: Option<&ObjectDraft>, new: &ObjectDraft) -> Vec<Problem> {

@@ -19,10 +19,29 @@ pub(crate) mod volume_attributes_class;
 use minipod_kube_schema::rules::at;
 use minipod_proto::{names::Check, problem::Problem, v1::ObjectMeta, validate::ratchet};
 
-use crate::ObjectDraft;
+use crate::{KindFacts, ObjectDraft, strategy::Strategy};
 
 /// Finds the problems of one document.
 type Finder = fn(&ObjectDraft) -> Vec<Problem>;
+
+/// The strategy of a kind whose only code is its validation by [`problems`].
+pub struct CheckedStrategy {
+    facts: KindFacts,
+    find: Finder,
+    immutable: &'static [&'static str],
+}
+
+impl Strategy for CheckedStrategy {
+    type Resource = ObjectDraft;
+
+    fn facts(&self) -> &KindFacts {
+        &self.facts
+    }
+
+    fn validate(&self, old: Option<&ObjectDraft>, new: &ObjectDraft) -> Vec<Problem> {
+        problems(old, new, self.find, self.immutable)
+    }
+}
 
 /// The problems of `new` that `old` does not have, and the changes at the `immutable` paths.
 fn problems(old: Option<&ObjectDraft>, new: &ObjectDraft, find: Finder, immutable: &[&str]) -> Vec<Problem> {

@@ -1,17 +1,10 @@
 //! The strategy of ResourceSlices.
 
-use minipod_proto::problem::Problem;
+use super::{CheckedStrategy, devices};
+use crate::{Generation, KindFacts};
 
-use super::{devices, problems};
-use crate::{Generation, KindFacts, ObjectDraft, strategy::Strategy};
-
-pub struct ResourceSliceStrategy;
-
-impl Strategy for ResourceSliceStrategy {
-    type Resource = ObjectDraft;
-    const FACTS: KindFacts = KindFacts { generation: Generation::CountsSpec, ..KindFacts::DEFAULT };
-
-    fn validate(&self, old: Option<&ObjectDraft>, new: &ObjectDraft) -> Vec<Problem> {
-        problems(old, new, devices::slice, &["spec.driver", "spec.nodeName", "spec.pool.name"])
-    }
-}
+pub const STRATEGY: CheckedStrategy = CheckedStrategy {
+    facts: KindFacts { generation: Generation::CountsSpec, ..KindFacts::DEFAULT },
+    find: devices::slice,
+    immutable: &["spec.driver", "spec.nodeName", "spec.pool.name"],
+};

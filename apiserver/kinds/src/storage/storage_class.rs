@@ -19,14 +19,10 @@ impl Strategy for StorageClassStrategy {
 
     /// Earlier releases gave claims a directory whatever the classes said. So a class takes such claims only after a
     /// client has written it.
-    fn prepare_create(&self, new: &mut ObjectDraft, context: &WriteContext) {
+    fn prepare_write(&self, _: Option<&ObjectDraft>, new: &mut ObjectDraft, context: &WriteContext) {
         if context.client.is_some() && takes_claims_of_directories(new) {
             dormant::enforce(new.meta_mut());
         }
-    }
-
-    fn prepare_update(&self, _: &ObjectDraft, new: &mut ObjectDraft, context: &WriteContext) {
-        self.prepare_create(new, context);
     }
 
     /// The manifest of Rancher's local-path-provisioner has a class with the name of the built-in one.

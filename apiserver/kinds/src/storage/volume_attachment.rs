@@ -1,23 +1,16 @@
 //! The strategy of VolumeAttachments.
 
-use minipod_proto::problem::Problem;
+use super::{CheckedStrategy, drivers};
+use crate::KindFacts;
 
-use super::{drivers, problems};
-use crate::{KindFacts, ObjectDraft, strategy::Strategy};
-
-pub struct VolumeAttachmentStrategy;
-
-impl Strategy for VolumeAttachmentStrategy {
-    type Resource = ObjectDraft;
-    const FACTS: KindFacts = KindFacts {
+pub const STRATEGY: CheckedStrategy = CheckedStrategy {
+    facts: KindFacts {
         status_metadata: &[],
         record_annotations: &["minipod.dev/volume-handle"],
         put_needs_version: true,
         is_shown_when_gone: true,
         ..KindFacts::DEFAULT
-    };
-
-    fn validate(&self, old: Option<&ObjectDraft>, new: &ObjectDraft) -> Vec<Problem> {
-        problems(old, new, drivers::attachment, &["spec"])
-    }
-}
+    },
+    find: drivers::attachment,
+    immutable: &["spec"],
+};

@@ -1,16 +1,10 @@
 //! The strategy of VolumeAttributesClasses.
 
-use minipod_proto::problem::Problem;
+use super::{CheckedStrategy, drivers};
+use crate::KindFacts;
 
-use super::{drivers, problems};
-use crate::{ObjectDraft, strategy::Strategy};
-
-pub struct VolumeAttributesClassStrategy;
-
-impl Strategy for VolumeAttributesClassStrategy {
-    type Resource = ObjectDraft;
-
-    fn validate(&self, old: Option<&ObjectDraft>, new: &ObjectDraft) -> Vec<Problem> {
-        problems(old, new, drivers::attributes_class, &["driverName", "parameters"])
-    }
-}
+pub const STRATEGY: CheckedStrategy = CheckedStrategy {
+    facts: KindFacts::DEFAULT,
+    find: drivers::attributes_class,
+    immutable: &["driverName", "parameters"],
+};
