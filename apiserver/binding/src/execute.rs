@@ -115,12 +115,8 @@ impl Binder {
             done.extend(rest.map(|candidate| (candidate.index, decide::gang())));
         } else {
             // The lanes may end in any order, because each result carries its position.
-            let lanes = lanes.into_iter();
-            let mut lanes =
-                stream::iter(lanes).map(|lane| self.bind_lane(lane, all_or_none)).buffer_unordered(IN_FLIGHT);
-            while let Some(results) = lanes.next().await {
-                done.extend(results);
-            }
+            let running = stream::iter(lanes).map(|lane| self.bind_lane(lane, all_or_none));
+            done.extend(running.buffer_unordered(IN_FLIGHT).concat().await);
         }
         let mut results = vec![BindResult::default(); items.len()];
         for (index, result) in done {
@@ -327,12 +323,8 @@ impl Binder {
         }
         // The transaction also compares the ledgers of nodes that refuse a pod, so that no refusal is based on an
         // outdated ledger.
-        let refusing: BTreeSet<&str> = plan
-            .refused
-            .iter()
-            .filter_map(|(position, _)| batch.get(*position))
-            .map(|candidate| candidate.item.node.as_str())
-            .collect();
+        let refused = plan.refused.iter().filter_map(|(position, _)| batch.get(*position));
+        let refusing: BTreeSet<&str> = refused.map(Candidate::node).collect();
         let granted: Vec<&Candidate> = plan.granted.iter().filter_map(|position| batch.get(*position)).collect();
         let guarded: Vec<String> = known
             .keys()
@@ -568,9 +560,7 @@ fn with_known_spec_revision(mut read: CachedObject, known: Option<&CachedObject>
 /// The bound pod, as the store keeps it.
 fn bound(object: &Object, node: &str, now: minipod_proto::v1::Time) -> Option<Pod> {
     let mut pod = object.as_pod()?.clone();
-    if let Some(meta) = &mut pod.metadata {
-        meta.resource_version.clear();
-    }
+    pod.metadata.get_or_insert_default().resource_version.clear();
     pod.spec_mut().node_name = node.to_owned();
     // A nomination reserves resources for a pod that is not bound yet, so a bound pod needs none.
     pod.status_mut().nominated_node_name.clear();

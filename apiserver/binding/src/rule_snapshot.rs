@@ -138,12 +138,10 @@ impl Binder {
 
     fn batch_rules(&self, batch: &[Candidate]) -> BatchRules {
         let cache = &self.registry.cache;
-        let batch_pods: Vec<BatchPod> = batch
-            .iter()
-            .filter_map(|candidate| {
-                Some(BatchPod { pod: candidate.pod.object.as_pod()?, pod_rules: candidate.needs.pod_rules.as_deref() })
-            })
-            .collect();
+        let batch_pods = batch.iter().filter_map(|candidate| {
+            Some(BatchPod { pod: candidate.pod.object.as_pod()?, pod_rules: candidate.needs.pod_rules.as_deref() })
+        });
+        let batch_pods: Vec<BatchPod> = batch_pods.collect();
         let nodes: BTreeSet<&str> = batch.iter().map(Candidate::node).collect();
         let nodes: Vec<&str> = nodes.into_iter().collect();
         let labels_of = |namespace: &str| {

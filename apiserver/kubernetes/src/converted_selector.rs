@@ -74,10 +74,9 @@ impl ConvertedSelector {
         if revisions[0] == 0 {
             return Ok(());
         }
-        let mut list = match api.chain.registry.list_page(Kind::Custom, filter, &first, usize::MAX).await {
-            Err(ApiError::Expired(_)) => {
-                api.chain.registry.list_page(Kind::Custom, filter, &second, usize::MAX).await?
-            }
+        let registry = &api.chain.registry;
+        let mut list = match registry.list_page(Kind::Custom, filter, &first, usize::MAX).await {
+            Err(ApiError::Expired(_)) => registry.list_page(Kind::Custom, filter, &second, usize::MAX).await?,
             other => other?,
         };
         self.shown = self.select(api, scope, &mut list).await?.into_iter().map(|one| (one.key(), one)).collect();

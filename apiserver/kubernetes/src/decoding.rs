@@ -129,6 +129,6 @@ fn advice(unknown: &Problem) -> &str {
     unknown.message.strip_prefix("unknown field").unwrap_or_default()
 }
 
-fn bad_request(message: String) -> ApiError {
+pub fn bad_request(message: String) -> ApiError {
     ApiError::Refused { code: 400, message }
 }

@@ -20,7 +20,7 @@ use minipod_proto::{
 };
 use serde_json::{Value as Json, json};
 
-use crate::{Request, decoding::Decoding, options, scope::RequestScope};
+use crate::{Request, decoding::{Decoding, bad_request}, options, scope::RequestScope};
 
 const MERGE: &str = "application/merge-patch+json";
 const STRATEGIC: &str = "application/strategic-merge-patch+json";
@@ -83,11 +83,10 @@ impl Edit {
                 json_patch::merge(&mut object, patch);
                 Ok(object)
             }
-            Edit::Strategic(patch) => scope
-                .resource
-                .built_in_schema()
-                .ok_or("this kind takes none".into())
-                .and_then(|message| strategic::apply(message, old(), patch.clone())),
+            Edit::Strategic(patch) => match scope.resource.built_in_schema() {
+                Some(message) => strategic::apply(message, old(), patch.clone()),
+                None => Err("this kind takes none".into()),
+            },
             Edit::Operations(list) => operations::parse(list.clone()).and_then(|list| operations::run(&list, old())),
         };
         new.map_err(|why| ApiError::Invalid(format!("patch: {why}")))
@@ -142,17 +141,13 @@ impl<'a> Apply<'a> {
         mut fields: Json,
         writer: Writer,
     ) -> Result<Apply<'a>, ApiError> {
-        if fields["apiVersion"] != scope.resource.api_version() || fields["kind"] != scope.resource.kind_name() {
-            let message = format!(
-                "body: want apiVersion {} and kind {}",
-                scope.resource.api_version(),
-                scope.resource.kind_name()
-            );
-            return Err(ApiError::Refused { code: 400, message });
+        let resource = &scope.resource;
+        let (api_version, kind) = (resource.api_version(), resource.kind_name());
+        if fields["apiVersion"] != api_version || fields["kind"] != kind {
+            return Err(bad_request(format!("body: want apiVersion {api_version} and kind {kind}")));
         }
         if !fields["metadata"]["managedFields"][0].is_null() && !is_export(&fields, &writer) {
-            let message = "metadata.managedFields must be nil: leave it out of an apply".to_owned();
-            return Err(ApiError::Refused { code: 400, message });
+            return Err(bad_request("metadata.managedFields must be nil: leave it out of an apply".into()));
         }
         let mut meta = fields["metadata"].as_object().cloned().unwrap_or_default();
         meta.swap_remove("managedFields");
@@ -160,12 +155,8 @@ impl<'a> Apply<'a> {
         // As in Kubernetes, the apply of a custom status owns the metadata that it names, although it writes none.
         let owned_metadata = scope.resource.custom().map(|_| meta.clone());
         fields["metadata"] = meta.into();
-        managed_fields::keep_writable(
-            &mut fields,
-            scope.resource.kind(),
-            Subresource::from_name(call.subresource),
-            scope.resource.custom_schema(),
-        );
+        let subresource = Subresource::from_name(call.subresource);
+        managed_fields::keep_writable(&mut fields, resource.kind(), subresource, resource.custom_schema());
         if let Some(metadata) = owned_metadata {
             fields["metadata"] = metadata.into();
         }
@@ -190,13 +181,8 @@ impl<'a> Apply<'a> {
         }
         let stored = old.map_or_else(|| json!({}), |old| scope.resource.encode(old));
         let mut record = old.and_then(|old| Owners::parse(&old.meta().managed_fields_json)).unwrap_or_default();
-        let merged = record.apply(
-            managed_fields::schema(scope.resource.kind(), scope.resource.custom_schema()),
-            &stored,
-            fields,
-            writer,
-            call.query.is_on("force"),
-        );
+        let schema = managed_fields::schema(scope.resource.kind(), scope.resource.custom_schema());
+        let merged = record.apply(schema, &stored, fields, writer, call.query.is_on("force"));
         let merged = merged.map_err(|refusal| match refusal {
             Refusal::Conflicts(conflicts) => ApiError::Conflicts(conflicts),
             Refusal::Duplicate(path) => {

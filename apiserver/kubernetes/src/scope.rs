@@ -10,6 +10,8 @@ use minipod_proto::{
 };
 use serde_json::Value as Json;
 
+use crate::decoding::bad_request;
+
 /// The resource of a call, with the facts that its answer needs.
 #[derive(Clone)]
 pub struct RequestScope {
@@ -82,29 +84,19 @@ impl RequestScope {
         if lacks_name { failure.naming(self.resource.group(), self.resource.plural(), name) } else { failure }
     }
 
-    /// As [`RequestScope::warn_if_idle`], for a read.
+    /// Warns a reader if minipod stores objects of this kind but does not act on them.
     pub fn warn_reader(&self) {
         notes::add(|notes| notes.warnings.extend(minipod_columns::warning(self.resource.kind())));
-    }
-
-    /// Adds a warning to the answer if minipod stores objects of this kind but does not act on them.
-    pub fn warn_if_idle(&self) {
-        notes::add(|notes| notes.warnings.extend(self.resource.kind().idle_warning()));
     }
 
     /// Parses a client's JSON into an object. Unknown fields must already be removed. The object gets the namespace of
     /// the URL. Its `apiVersion`, kind, namespace and name must not differ from those in the URL.
     pub fn object(&self, mut json: Json, call: &Call) -> Result<Object, ApiError> {
-        let differs = |field: &str, wanted: &str| ApiError::Refused {
-            code: 400,
-            message: format!("{field}: want {wanted:?}, as in the URL"),
-        };
+        let differs = |field: &str, wanted: &str| bad_request(format!("{field}: want {wanted:?}, as in the URL"));
         let fields = json.as_object_mut().ok_or_else(|| ApiError::Invalid("patch: its result is no object".into()))?;
         for (name, wanted) in [("apiVersion", self.resource.api_version()), ("kind", self.resource.kind_name())] {
-            if fields
-                .insert(name.into(), wanted.into())
-                .is_some_and(|found| !found.is_null() && found != "" && found != wanted)
-            {
+            let sent = fields.insert(name.into(), wanted.into());
+            if sent.is_some_and(|found| !found.is_null() && found != "" && found != wanted) {
                 return Err(differs(name, wanted));
             }
         }

@@ -164,12 +164,8 @@ impl Watch {
     async fn write_events(&mut self, out: &mut Vec<u8>) -> Result<(), ApiError> {
         if let ApiResource::Custom(served) = &mut self.scope.resource {
             // With an outdated definition, the client would not get new fields.
-            let newest = self
-                .api
-                .chain
-                .extensions
-                .custom_version(&served.version().api_version, served.definition.plural())
-                .await?;
+            let extensions = &self.api.chain.extensions;
+            let newest = extensions.custom_version(&served.version().api_version, served.definition.plural()).await?;
             newest.into_iter().for_each(|newest| *served = newest);
         }
         let count = piece_length(self.waiting.iter().map(|delivery| delivery.entry.as_ref()));

@@ -108,7 +108,7 @@ impl KubernetesApi {
         };
         let (code, object) = changed.await.map_err(|error| scope.failure(error, &call.name))?;
         if call.subresource.is_empty() {
-            scope.warn_if_idle();
+            notes::add(|notes| notes.warnings.extend(scope.resource.kind().idle_warning()));
         }
         Ok(format.answer(code, scope, object, self.chain.registry.now()))
     }

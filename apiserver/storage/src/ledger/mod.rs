@@ -164,42 +164,29 @@ impl Ledger {
         if self.not_ready && !charge.names_node {
             return Err(Refusal::Unschedulable("it is not ready"));
         }
-        self.fits(charge)
+        self.has_room(None, charge).map_err(|(short, _)| Refusal::NoFit(short))
     }
 
-    fn fits(&self, charge: &Charge) -> Result<(), Refusal> {
-        let mut shortfalls = Vec::new();
-        for (name, amount) in charge.requests.iter().filter(|(_, amount)| *amount > 0) {
-            let free = self.free(name);
-            if amount > free {
-                let shortfall = resources::Shortfall { resource: name.to_owned(), requested: amount, free };
-                shortfalls.push(shortfall.to_string());
-            }
-        }
-        shortfalls.extend(charge.ports.iter().filter_map(|port| self.collision(port)));
-        if shortfalls.is_empty() { Ok(()) } else { Err(Refusal::NoFit(shortfalls.join(", "))) }
-    }
-
-    /// Checks whether a pod on this node may grow from `before` to `after`. Only resources that grow are checked,
-    /// because the node may be overcommitted: its allocatable amounts may have shrunk since the pods were bound.
+    /// Checks whether a pod may grow from `before` to `after`; `before` is `None` for a pod that comes to the node.
+    /// Only resources that grow are checked, because the node may be overcommitted: its allocatable amounts may have
+    /// shrunk since the pods were bound.
     ///
     /// # Errors
-    /// [`Refusal::NoFit`], and a flag that is true if the pod would be too large even if it were alone on the node.
-    pub fn has_room_for_more(&self, before: &Charge, after: &Charge) -> Result<(), (Refusal, bool)> {
+    /// All that is missing, and a flag that is true if the pod would be too large even if it were alone on the node.
+    pub fn has_room(&self, before: Option<&Charge>, after: &Charge) -> Result<(), (String, bool)> {
         let (mut shortfalls, mut never_fits) = (Vec::new(), false);
-        for (name, amount) in after.requests.iter() {
-            let growth = amount.saturating_sub(before.requests.get(name));
-            let free = self.free(name);
-            if growth > 0 && growth > free {
-                let free = free.saturating_add(before.requests.get(name));
-                never_fits |= amount > self.allocatable.get(name).copied().unwrap_or(0);
-                shortfalls
-                    .push(resources::Shortfall { resource: name.to_owned(), requested: amount, free }.to_string());
+        for (name, requested) in after.requests.iter() {
+            let own = before.map_or(0, |before| before.requests.get(name));
+            let growth = requested.saturating_sub(own);
+            if growth > 0 && growth > self.free(name) {
+                let free = self.free(name).saturating_add(own);
+                never_fits |= requested > self.allocatable.get(name).copied().unwrap_or(0);
+                shortfalls.push(resources::Shortfall { resource: name.to_owned(), requested, free }.to_string());
             }
         }
-        let new_ports = after.ports.iter().filter(|port| !before.ports.contains(port));
+        let new_ports = after.ports.iter().filter(|port| before.is_none_or(|before| !before.ports.contains(port)));
         shortfalls.extend(new_ports.filter_map(|port| self.collision(port)));
-        if shortfalls.is_empty() { Ok(()) } else { Err((Refusal::NoFit(shortfalls.join(", ")), never_fits)) }
+        if shortfalls.is_empty() { Ok(()) } else { Err((shortfalls.join(", "), never_fits)) }
     }
 
     /// The message for the first host port of a charge that another pod has.
@@ -282,11 +269,7 @@ mod tests {
             ((4001, 50), Err(("cpu short by 2001m", true))),
             ((1000, 51), Err(("memory short by 51", false))),
         ] {
-            let got = ledger.has_room_for_more(&before, &charge(cpu, memory));
-            let got = got.map_err(|(refusal, never)| match refusal {
-                Refusal::NoFit(text) => (text, never),
-                other => panic!("{other:?}"),
-            });
+            let got = ledger.has_room(Some(&before), &charge(cpu, memory));
             assert_eq!(got, want.map_err(|(text, never)| (text.to_owned(), never)), "{cpu} {memory}");
         }
     }

@@ -25,14 +25,10 @@ pub struct WriteLocks {
     recent: Mutex<HashMap<String, (Arc<Ledger>, i64)>>,
 }
 
-/// The lock on a node's ledger. Dropping it unlocks the ledger.
-#[derive(Debug)]
-pub struct Writer(#[expect(dead_code, reason = "held, never read")] OwnedMutexGuard<()>);
-
 impl WriteLocks {
     /// Locks the ledger of a node; waiting callers are served in their order. A caller that locks several ledgers must
     /// do so in the order of the nodes' names, so that two callers cannot deadlock.
-    pub async fn lock(&self, node: &str) -> Writer {
+    pub async fn lock(&self, node: &str) -> OwnedMutexGuard<()> {
         let lock = {
             let mut locks = self.locks.lock().unwrap_or_else(PoisonError::into_inner);
             if locks.len() > LOCKS_LIMIT {
@@ -43,7 +39,7 @@ impl WriteLocks {
                 None => Arc::clone(locks.entry(node.to_owned()).or_default()),
             }
         };
-        Writer(lock.lock_owned().await)
+        lock.lock_owned().await
     }
 
     /// The ledger from the cache or the ledger that this server wrote last, whichever is newer, with its revision.
@@ -52,13 +48,11 @@ impl WriteLocks {
         let mut recent = self.recent.lock().unwrap_or_else(PoisonError::into_inner);
         let own_write =
             recent.get(node).filter(|(_, revision)| cached.as_ref().is_none_or(|cached| cached.1 < *revision));
-        match own_write.cloned() {
-            Some(own_write) => Some(own_write),
-            None => {
-                recent.remove(node);
-                cached
-            }
+        if own_write.is_some() {
+            return own_write.cloned();
         }
+        recent.remove(node);
+        cached
     }
 
     /// Notes the ledger that this server wrote at a revision; `None` if the ledger does not exist (any more).

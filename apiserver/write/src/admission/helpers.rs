@@ -24,10 +24,7 @@ use crate::registry::Registry;
 #[derive(Default)]
 pub struct Injectors(Mutex<HashMap<(Kind, String), Parsed>>);
 
-struct Parsed {
-    resource_version: String,
-    injector: Arc<Injector>,
-}
+type Parsed = (String, Arc<Injector>);
 
 impl Injectors {
     /// Replaces the helpers that a new pod was sent with by those of the Sidecars that select it.
@@ -57,12 +54,12 @@ impl Injectors {
         let key = (object.kind_of()?, object.key());
         let resource_version = &object.meta().resource_version;
         match known.get(&key) {
-            Some(parsed) if parsed.resource_version == *resource_version => return Some(Arc::clone(&parsed.injector)),
+            Some((parsed_at, injector)) if parsed_at == resource_version => return Some(Arc::clone(injector)),
             Some(_) => {}
             None => known.retain(|(kind, key), _| cache.has(*kind, key)),
         }
         let injector = Arc::new(Injector::of(&Sidecar::read(object.as_document()?)?));
-        known.insert(key, Parsed { resource_version: resource_version.clone(), injector: Arc::clone(&injector) });
+        known.insert(key, (resource_version.clone(), Arc::clone(&injector)));
         Some(injector)
     }
 }

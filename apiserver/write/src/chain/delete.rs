@@ -130,9 +130,7 @@ impl WriteChain {
         user: &'a User,
         eviction: EvictRequest,
     ) -> BoxFuture<'a, Result<DeleteResponse, ApiError>> {
-        Box::pin(async move {
-            self.evict_as(WriteRequest::by_client(user, Operation::Create, Kind::Pod), eviction, EVICTION_REASON).await
-        })
+        Box::pin(self.evict_as(WriteRequest::by_client(user, Operation::Create, Kind::Pod), eviction, EVICTION_REASON))
     }
 
     /// Evicts a pod so that the data of its claims can change. If it has no controller, it is made again.
@@ -140,10 +138,8 @@ impl WriteChain {
     /// # Errors
     /// As [`WriteChain::evict`].
     pub fn evict_for_data(&self, eviction: EvictRequest) -> BoxFuture<'_, Result<DeleteResponse, ApiError>> {
-        Box::pin(async move {
-            let why = (minipod_proto::claim_data::EVICTION_REASON, "the data of its claims is being moved or restored");
-            self.evict_as(WriteRequest::by_controller(Operation::Create, Kind::Pod), eviction, why).await
-        })
+        let why = (minipod_proto::claim_data::EVICTION_REASON, "the data of its claims is being moved or restored");
+        Box::pin(self.evict_as(WriteRequest::by_controller(Operation::Create, Kind::Pod), eviction, why))
     }
 
     async fn evict_as(

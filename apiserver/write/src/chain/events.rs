@@ -3,7 +3,7 @@
 use minipod_apiserver_storage::error::ApiError;
 use minipod_proto::{
     Kind,
-    v1::{Event, EventSource, ObjectReference, object},
+    v1::{Event, EventSource, Object, ObjectReference, object},
 };
 
 use super::WriteChain;
@@ -21,18 +21,16 @@ impl WriteChain {
         let report = &pending.report;
         let now = self.registry.now();
         let name = name_of(pending);
-        let counted = self
-            .registry
-            .modify_without_admission(Kind::Event, &format!("{}/{name}", report.namespace), |old| {
-                let mut object = old.clone();
-                if let Some(object::Kind::Event(event)) = &mut object.kind {
-                    event.count = event.count.saturating_add(1);
-                    event.last_timestamp = Some(now);
-                }
-                Ok(Verdict::put(object))
-            })
-            .await;
-        match counted {
+        let count_again = |old: &Object| {
+            let mut object = old.clone();
+            if let Some(object::Kind::Event(event)) = &mut object.kind {
+                event.count = event.count.saturating_add(1);
+                event.last_timestamp = Some(now);
+            }
+            Ok(Verdict::put(object))
+        };
+        let key = format!("{}/{name}", report.namespace);
+        match self.registry.modify_without_admission(Kind::Event, &key, count_again).await {
             Err(ApiError::NotFound { .. }) => {}
             done => return done.map(drop),
         }

@@ -2,7 +2,6 @@
 //!
 //! The priority is taken back afterwards, so that a webhook can choose another class without having to correct it.
 
-use futures_util::future::BoxFuture;
 use minipod_proto::v1::{Pod, PodStatus};
 
 use crate::{admission::priority, registry::Registry};
@@ -33,13 +32,11 @@ pub(super) struct PodPreview {
 }
 
 impl PodPreview {
-    pub fn begin<'a>(registry: &'a Registry, pod: &'a mut Pod) -> BoxFuture<'a, PodPreview> {
-        Box::pin(async move {
-            let sent = Priority::of(pod);
-            // A webhook may correct a wrong class. If none does, the step after the webhooks refuses the pod.
-            let _ = priority::resolve(registry, pod).await;
-            PodPreview { sent, shown: Priority::of(pod), status: pod.status.take() }
-        })
+    pub async fn begin(registry: &Registry, pod: &mut Pod) -> PodPreview {
+        let sent = Priority::of(pod);
+        // A webhook may correct a wrong class. If none does, the step after the webhooks refuses the pod.
+        let _ = priority::resolve(registry, pod).await;
+        PodPreview { sent, shown: Priority::of(pod), status: pod.status.take() }
     }
 
     /// Takes back the changes, but keeps those of the webhooks.

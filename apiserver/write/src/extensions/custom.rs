@@ -117,11 +117,8 @@ impl Extensions {
             let (plural, _) = rest.split_once('/')?;
             let definition = self.definition(group, plural)?;
             let stored = self.registry.cache.get(kind, key);
-            let api_version = stored
-                .as_ref()
-                .and_then(|entry| entry.object.as_document())
-                .map_or("", |document| &document.api_version);
-            Some(CustomVersion::named_or_storage(definition, api_version))
+            let document = stored.as_ref().and_then(|entry| entry.object.as_document());
+            Some(CustomVersion::named_or_storage(definition, document.map_or("", |document| &document.api_version)))
         };
         own_version().map_or(ApiResource::BuiltIn(kind), ApiResource::Custom)
     }
@@ -131,14 +128,13 @@ impl Extensions {
     /// # Errors
     /// When the kind's definition is being deleted, or is gone.
     pub fn check_open(&self, served: &CustomVersion) -> Result<(), ApiError> {
-        match self.registry.cache.get(Kind::CustomResourceDefinition, &served.name()) {
-            Some(entry) if entry.object.meta().deletion_timestamp.is_none() => Ok(()),
-            _ => {
-                let name = served.name();
-                let message = format!("create not allowed while custom resource definition is terminating: {name}");
-                Err(ApiError::Refused { code: 405, message })
-            }
+        let name = served.name();
+        let definition = self.registry.cache.get(Kind::CustomResourceDefinition, &name);
+        if definition.is_some_and(|entry| entry.object.meta().deletion_timestamp.is_none()) {
+            return Ok(());
         }
+        let message = format!("create not allowed while custom resource definition is terminating: {name}");
+        Err(ApiError::Refused { code: 405, message })
     }
 
     /// As [`Extensions::convert`], for one object. If `to` is `None`, the object is returned unchanged.

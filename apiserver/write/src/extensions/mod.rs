@@ -53,13 +53,10 @@ pub const KINDS: [Kind; 5] = [
     Kind::ValidatingAdmissionPolicyBinding,
 ];
 
-/// No webhook and no policy sees a write of these kinds, so that an operator can always remove a broken one.
-const EXEMPT: [Kind; 4] = [
-    Kind::ValidatingAdmissionPolicy,
-    Kind::ValidatingAdmissionPolicyBinding,
-    Kind::MutatingWebhookConfiguration,
-    Kind::ValidatingWebhookConfiguration,
-];
+/// Webhooks and policies do not see the writes of their own kinds, so that an operator can always remove a broken one.
+fn is_exempt(kind: Kind) -> bool {
+    kind != Kind::CustomResourceDefinition && KINDS.contains(&kind)
+}
 
 /// The extensions of the API. It reads them from the cache.
 pub struct Extensions {

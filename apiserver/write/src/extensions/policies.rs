@@ -13,7 +13,7 @@ use minipod_identity::{User, rbac, user};
 use minipod_proto::{Kind, v1::Object};
 use serde_json::Value as Json;
 
-use super::{EXEMPT, Extensions, Payload, review::forbidden, run_blocking, webhook_rules::wanted_resource};
+use super::{Extensions, is_exempt, Payload, review::forbidden, run_blocking, webhook_rules::wanted_resource};
 use crate::{
     request::WriteRequest,
     resource::{ApiResource, CustomVersion},
@@ -88,7 +88,7 @@ impl Extensions {
     pub(super) fn bound_policies(&self, request: &WriteRequest, name: Option<&str>) -> Vec<BoundPolicy> {
         let cache = &self.registry.cache;
         let mut bindings = cache.all(Kind::ValidatingAdmissionPolicyBinding);
-        if bindings.is_empty() || EXEMPT.contains(&request.resource.kind()) {
+        if bindings.is_empty() || is_exempt(request.resource.kind()) {
             return Vec::new();
         }
         let mut policies = cache.all(Kind::ValidatingAdmissionPolicy);

@@ -18,10 +18,8 @@ impl Extensions {
     pub fn custom_kind(&self, object: &Reference) -> Result<CustomVersion, String> {
         let Reference { kind, .. } = object;
         let group = object.group();
-        let found = self
-            .custom_versions()
-            .into_iter()
-            .find(|served| served.definition.group == group && served.definition.kind() == kind);
+        let is_meant = |served: &CustomVersion| served.definition.group == group && served.definition.kind() == kind;
+        let found = self.custom_versions().into_iter().find(is_meant);
         found.ok_or_else(|| format!("no matches for kind {kind:?} in group {group:?}"))
     }
 

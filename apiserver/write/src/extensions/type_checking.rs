@@ -22,20 +22,14 @@ impl Extensions {
         let Ok(policy) = Policy::read(&json) else { return Ok(()) };
         let built_in = Kind::ALL.into_iter().flat_map(|kind| ApiResource::from(kind).with_equivalents());
         let served: Vec<_> = built_in.chain(self.custom_versions().into_iter().map(ApiResource::Custom)).collect();
-        let named = served
-            .iter()
-            .filter(|resource| policy.requests.names(resource.group(), resource.version(), resource.plural()));
-        let kinds: Vec<CheckedKind> = named
-            .take(MAX_KINDS)
-            .map(|resource| CheckedKind {
-                name: format!("{}/{}, Kind={}", resource.group(), resource.version(), resource.kind_name()),
-                schema: self.schema_of(resource),
-            })
-            .collect();
+        let is_named = |kind: &&ApiResource| policy.requests.names(kind.group(), kind.version(), kind.plural());
+        let checked = |resource: &ApiResource| CheckedKind {
+            name: format!("{}/{}, Kind={}", resource.group(), resource.version(), resource.kind_name()),
+            schema: self.schema_of(resource),
+        };
+        let kinds: Vec<CheckedKind> = served.iter().filter(is_named).take(MAX_KINDS).map(checked).collect();
         let params = policy.spec.param_kind.as_ref().and_then(|wanted| {
-            served
-                .iter()
-                .find(|resource| resource.api_version() == wanted.api_version && resource.kind_name() == wanted.kind)
+            served.iter().find(|kind| kind.api_version() == wanted.api_version && kind.kind_name() == wanted.kind)
         });
         let params = params.map(|resource| self.schema_of(resource)).unwrap_or_default();
         let warnings = run_blocking(move || on_large_stack(|| type_warnings(&policy, &kinds, &params))).await?;

@@ -7,7 +7,7 @@ use minipod_kube_schema::elements;
 use minipod_proto::Kind;
 use serde_json::Value as Json;
 
-use super::{EXEMPT, Extensions};
+use super::{Extensions, is_exempt};
 use crate::{request::WriteRequest, resource::ApiResource};
 
 pub(super) const MUTATING: Kind = Kind::MutatingWebhookConfiguration;
@@ -40,7 +40,7 @@ impl Extensions {
     /// configuration.
     pub(super) fn webhooks_for(&self, configuration_kind: Kind, request: &WriteRequest) -> Vec<Arc<Webhook>> {
         let entries = self.registry.cache.all(configuration_kind);
-        if entries.is_empty() || EXEMPT.contains(&request.resource.kind()) {
+        if entries.is_empty() || is_exempt(request.resource.kind()) {
             return Vec::new();
         }
         let parsed = if configuration_kind == MUTATING { &self.mutating } else { &self.validating };

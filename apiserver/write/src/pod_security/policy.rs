@@ -24,23 +24,17 @@ impl FromStr for Level {
 
     fn from_str(text: &str) -> Result<Self, Self::Err> {
         let levels = [Self::Privileged, Self::Baseline, Self::Restricted];
-        levels.into_iter().find(|level| level.as_str() == text).ok_or("want privileged, baseline or restricted")
-    }
-}
-
-impl Level {
-    fn as_str(self) -> &'static str {
-        match self {
-            Self::Privileged => "privileged",
-            Self::Baseline => "baseline",
-            Self::Restricted => "restricted",
-        }
+        levels.into_iter().find(|level| level.to_string() == text).ok_or("want privileged, baseline or restricted")
     }
 }
 
 impl fmt::Display for Level {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(self.as_str())
+        f.write_str(match self {
+            Self::Privileged => "privileged",
+            Self::Baseline => "baseline",
+            Self::Restricted => "restricted",
+        })
     }
 }
 

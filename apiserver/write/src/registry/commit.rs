@@ -4,18 +4,19 @@
 //! tried again with the new state. A node's *ledger* is the store's record of its allocatable and used resources. If a
 //! write of a pod or node affects a ledger, the same transaction updates the ledger.
 
-use std::{sync::Arc, time::Duration};
+use std::{borrow::Cow, sync::Arc, time::Duration};
 
 use minipod_apiserver_cache::{DecodedValue, NodeIdentity, entry::CachedObject};
 use minipod_apiserver_storage::{
     Guard, Item, Outcome, Part, Write,
     error::ApiError,
     keys,
-    ledger::{self, Charge, Ledger, Refusal, writers::Writer},
+    ledger::{self, Charge, Ledger, Refusal},
 };
 use minipod_component_base::backoff::Backoff;
 use minipod_proto::{Kind, Resource as _, resize, v1::Object};
 use prost::Message;
+use tokio::sync::OwnedMutexGuard;
 
 use super::{ATTEMPTS, Registry, Stored, Verdict, Written, addresses::AddressChange};
 
@@ -50,7 +51,7 @@ struct LedgerWrite {
     node: String,
     /// The new ledger; `None` if the ledger is deleted.
     next: Option<Arc<Ledger>>,
-    writer: Writer,
+    writer: OwnedMutexGuard<()>,
 }
 
 impl Transaction {
@@ -356,15 +357,13 @@ pub(crate) fn stamp(object: &mut Object, revision: i64) {
 
 /// Encodes an object for the store, without its resourceVersion, which is the revision of its key.
 pub fn encode(kind: Kind, key: &str, object: &Object) -> Result<Vec<u8>, ApiError> {
-    let bytes = if object.meta().resource_version.is_empty() {
-        object.encode_inner()
-    } else {
-        let mut bare = object.clone();
-        if let Some(meta) = bare.meta_mut() {
-            meta.resource_version.clear();
-        }
-        bare.encode_inner()
-    };
+    let mut bare = Cow::Borrowed(object);
+    if !object.meta().resource_version.is_empty()
+        && let Some(meta) = bare.to_mut().meta_mut()
+    {
+        meta.resource_version.clear();
+    }
+    let bytes = bare.encode_inner();
     let is_custom = matches!(kind, Kind::Custom | Kind::CustomResourceDefinition);
     let limit = if is_custom { CUSTOM_LIMIT_BYTES } else { OBJECT_LIMIT_BYTES };
     if bytes.len() > limit {
@@ -460,11 +459,7 @@ fn apply_ledger_change(
                 tracing::warn!(node, pod = after.uid, "a pod changes on a node without a ledger");
                 return Ok(None);
             }
-            if must_fit && let Err((refusal, never)) = next.has_room_for_more(&before, &after) {
-                let short = match refusal {
-                    Refusal::NoFit(short) => short,
-                    Refusal::Gone | Refusal::Unschedulable(_) => String::new(),
-                };
+            if must_fit && let Err((short, never)) = next.has_room(Some(&before), &after) {
                 return Err(ApiError::NoRoom { node: node.to_owned(), short, never });
             }
             next.release(&before);

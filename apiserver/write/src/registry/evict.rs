@@ -135,8 +135,7 @@ impl Registry {
             }
             delete_with_reason(object, lacks_node.then_some(0), ("PreemptionByScheduler", message), now)
         };
-        let written = self.end(Kind::Pod, &key, decide).await;
-        match written {
+        match self.end(Kind::Pod, &key, decide).await {
             Ok(_) => Ok(ended),
             Err(ApiError::NotFound { .. }) => Ok(false),
             Err(error) => Err(error),

@@ -33,8 +33,7 @@ impl Registry {
         let limit = if request.limit == 0 { usize::MAX } else { usize::try_from(request.limit).unwrap_or(usize::MAX) };
         let mut page = PageBuilder { items: Vec::new(), limit, bytes_left: max_bytes, full: false };
         if !request.r#continue.is_empty() {
-            let token = ContinueToken::parse(&request.r#continue)?;
-            return self.later_page(kind, filter, &token, page).await;
+            return self.later_page(kind, filter, &request.r#continue, page).await;
         }
         if !request.allow_stale {
             self.catch_up().await?;
@@ -61,11 +60,12 @@ impl Registry {
         &self,
         kind: Kind,
         filter: &Filter,
-        token: &ContinueToken,
+        token: &str,
         mut page: PageBuilder,
     ) -> Result<EncodedList, ApiError> {
+        let (revision, last_key) = parse_token(token)?;
         let prefix = keys::kind_prefix(kind) + &filter.prefix();
-        let store_key = if token.key.is_empty() { prefix.clone().into_bytes() } else { keys::object(kind, &token.key) };
+        let store_key = if last_key.is_empty() { prefix.clone().into_bytes() } else { keys::object(kind, last_key) };
         if !store_key.starts_with(prefix.as_bytes()) {
             return Err(ApiError::Invalid(
                 "continue: the token belongs to another list; repeat the list's other parameters".into(),
@@ -73,11 +73,10 @@ impl Registry {
         }
         let (end, mut from) = (storage::prefix_end(&prefix), storage::after(&store_key));
         loop {
-            let read = self.storage.page(from, end.clone(), READ_AT_ONCE, token.revision).await;
+            let read = self.storage.page(from, end.clone(), READ_AT_ONCE, revision).await;
             let read = read.map_err(|error| match error {
                 StoreError::Compacted { .. } => ApiError::Expired(format!(
-                    "continue: the list's revision {} is no longer kept; list again from the beginning",
-                    token.revision
+                    "continue: the list's revision {revision} is no longer kept; list again from the beginning"
                 )),
                 error => error.into(),
             })?;
@@ -90,12 +89,12 @@ impl Registry {
                 }
                 if page.full {
                     let remaining = usize::try_from(read.count - position).ok().filter(|_| !filter.selects());
-                    return Ok(EncodedList { remaining, ..page.finish(kind, token.revision) });
+                    return Ok(EncodedList { remaining, ..page.finish(kind, revision) });
                 }
             }
             match last {
                 Some(key) if read.more => from = storage::after(&key),
-                _ => return Ok(page.finish(kind, token.revision)),
+                _ => return Ok(page.finish(kind, revision)),
             }
         }
     }
@@ -156,34 +155,16 @@ impl PageBuilder {
 
     fn finish(self, kind: Kind, revision: i64) -> EncodedList {
         let last = self.items.last().filter(|_| self.full);
-        let next = last.map(|entry| ContinueToken { revision, key: entry.key.clone() }.text()).unwrap_or_default();
+        let next = last.map(|entry| format!("{revision}/{}", entry.key)).unwrap_or_default();
         EncodedList { kind, items: self.items, revision, next, remaining: None }
     }
 }
 
-/// The content of a continue token: the revision of the list, and the last key of the previous page, for example
-/// `42/default/web`. With an empty key, the token gives the first page.
-struct ContinueToken {
-    revision: i64,
-    key: String,
-}
-
-impl ContinueToken {
-    fn text(&self) -> String {
-        format!("{}/{}", self.revision, self.key)
-    }
-
-    fn parse(text: &str) -> Result<ContinueToken, ApiError> {
-        let parts = text.split_once('/').and_then(|(revision, key)| Some((revision.parse::<i64>().ok()?, key)));
-        match parts {
-            Some((revision, key))
-                if revision > 0 && (key.is_empty() || key.split('/').all(|part| names::path_segment(part).is_ok())) =>
-            {
-                Ok(ContinueToken { revision, key: key.to_owned() })
-            }
-            _ => {
-                Err(ApiError::Invalid("continue: no token of this server; repeat it as the page before gave it".into()))
-            }
-        }
-    }
+/// A continue token has the revision of the list, and the last key of the previous page, for example `42/default/web`.
+/// With an empty key, the token gives the first page.
+fn parse_token(token: &str) -> Result<(i64, &str), ApiError> {
+    let parts = token.split_once('/').and_then(|(revision, key)| Some((revision.parse().ok()?, key)));
+    let is_key = |key: &str| key.is_empty() || key.split('/').all(|part| names::path_segment(part).is_ok());
+    let wrong = || ApiError::Invalid("continue: no token of this server; repeat it as the page before gave it".into());
+    parts.filter(|(revision, key): &(i64, &str)| *revision > 0 && is_key(key)).ok_or_else(wrong)
 }
