@@ -90,11 +90,7 @@ impl FromStr for BootstrapToken {
 
 impl fmt::Display for JoinToken {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}:", self.bootstrap)?;
-        for byte in self.authority {
-            write!(f, "{byte:02x}")?;
-        }
-        write!(f, "@{}", self.servers.join(","))
+        write!(f, "{}:{}@{}", self.bootstrap, hex::encode(self.authority), self.servers.join(","))
     }
 }
 

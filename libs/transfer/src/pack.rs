@@ -102,29 +102,16 @@ impl Packer<'_> {
             if count > MAX_DIRECTORIES || pending_dirs.len() > MAX_DIRECTORIES {
                 return Err(TransferError::TooMany);
             }
-            let dir = match open_below(top, &path, OFlag::O_RDONLY | OFlag::O_DIRECTORY) {
-                Ok(dir) => dir,
-                Err(error) => {
-                    self.report_skipped(&path, error.to_string())?;
-                    continue;
+            let opened = open_below(top, &path, OFlag::O_RDONLY | OFlag::O_DIRECTORY);
+            match opened.map(|dir| (fstat(&dir), is_pseudo(&dir), dir)) {
+                Ok((Ok(stat), Ok(false), dir)) => {
+                    self.send_entry(&path, &stat, Kind::Directory, Vec::new())?;
+                    self.send_children(&path, dir, &mut pending_dirs)?;
                 }
-            };
-            match (fstat(&dir), is_pseudo(&dir)) {
-                (Ok(stat), Ok(false)) => self.send_entry(&path, &stat, Kind::Directory, Vec::new())?,
-                (Ok(_), Ok(true)) => {
-                    self.report_skipped(&path, "it lies on a file system of the kernel's")?;
-                    continue;
-                }
-                (Err(errno), _) => {
-                    self.report_skipped(&path, errno.desc())?;
-                    continue;
-                }
-                (_, Err(error)) => {
-                    self.report_skipped(&path, error.to_string())?;
-                    continue;
-                }
+                Ok((Ok(_), Ok(true), _)) => self.report_skipped(&path, "it lies on a file system of the kernel's")?,
+                Ok((Err(errno), _, _)) => self.report_skipped(&path, errno.desc())?,
+                Ok((_, Err(error), _)) | Err(error) => self.report_skipped(&path, error.to_string())?,
             }
-            self.send_children(&path, dir, &mut pending_dirs)?;
         }
         Ok(())
     }

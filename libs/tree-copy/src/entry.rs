@@ -7,11 +7,13 @@ use std::collections::HashMap;
 pub const MAX_DEPTH: usize = 500;
 
 /// A time since 1970.
-#[derive(Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Debug)]
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, prost::Message)]
 pub struct Timestamp {
     /// Whole seconds.
+    #[prost(sint64, tag = "1")]
     pub seconds: i64,
     /// Less than a billion.
+    #[prost(uint32, tag = "2")]
     pub nanos: u32,
 }
 

@@ -24,9 +24,9 @@ pub(crate) struct Item {
     #[prost(uint32, tag = "8")]
     pub gid: u32,
     #[prost(message, optional, tag = "9")]
-    pub mtime: Option<Time>,
+    pub mtime: Option<Timestamp>,
     #[prost(message, optional, tag = "10")]
-    pub atime: Option<Time>,
+    pub atime: Option<Timestamp>,
     #[prost(message, repeated, tag = "11")]
     pub xattrs: Vec<Xattr>,
     /// Only in an index of this machine, and only if a sync point vouched for it.
@@ -50,14 +50,6 @@ pub(crate) enum Kind {
     HardLink = 7,
 }
 
-#[derive(Clone, Copy, PartialEq, prost::Message)]
-pub(crate) struct Time {
-    #[prost(sint64, tag = "1")]
-    seconds: i64,
-    #[prost(uint32, tag = "2")]
-    nanos: u32,
-}
-
 #[derive(Clone, PartialEq, prost::Message)]
 pub(crate) struct Xattr {
     #[prost(bytes = "vec", tag = "1")]
@@ -73,22 +65,13 @@ pub(crate) struct Stamp {
     #[prost(uint64, tag = "1")]
     inode: u64,
     #[prost(message, optional, tag = "2")]
-    ctime: Option<Time>,
+    ctime: Option<Timestamp>,
 }
 
 impl Stamp {
     pub(crate) fn of(entry: &Entry) -> Stamp {
-        Stamp { inode: entry.inode, ctime: time(entry.ctime) }
+        Stamp { inode: entry.inode, ctime: Some(entry.ctime) }
     }
-}
-
-fn time(timestamp: Timestamp) -> Option<Time> {
-    Some(Time { seconds: timestamp.seconds, nanos: timestamp.nanos })
-}
-
-fn timestamp(time: Option<Time>) -> Timestamp {
-    let Time { seconds, nanos } = time.unwrap_or_default();
-    Timestamp { seconds, nanos }
 }
 
 impl Item {
@@ -112,8 +95,8 @@ impl Item {
             mode: attributes.mode,
             uid: attributes.uid,
             gid: attributes.gid,
-            mtime: time(attributes.mtime),
-            atime: time(attributes.atime),
+            mtime: Some(attributes.mtime),
+            atime: Some(attributes.atime),
             xattrs: attributes.xattrs.iter().cloned().map(|(name, value)| Xattr { name, value }).collect(),
             stamp: None,
             is_update: false,
@@ -144,8 +127,8 @@ impl Item {
             mode: self.mode,
             uid: self.uid,
             gid: self.gid,
-            mtime: timestamp(self.mtime),
-            atime: timestamp(self.atime),
+            mtime: self.mtime.unwrap_or_default(),
+            atime: self.atime.unwrap_or_default(),
             xattrs: self.xattrs.into_iter().map(|xattr| (xattr.name, xattr.value)).collect(),
         };
         Ok(Entry {

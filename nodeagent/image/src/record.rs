@@ -10,7 +10,7 @@ use super::{RecentSet, Reference};
 
 /// A sha256 digest as in OCI manifests: `sha256:<64 hex digits>`.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
-#[serde(try_from = "String", into = "String")]
+#[serde(try_from = "String")]
 pub struct Digest(String);
 
 impl Digest {
@@ -27,12 +27,7 @@ impl Digest {
     /// The digest for the 32 bytes of a finished sha256 hash.
     #[must_use]
     pub fn from_hash(hash: &[u8]) -> Self {
-        use std::fmt::Write as _;
-        let mut text = String::from(Self::PREFIX);
-        for byte in hash {
-            let _ = write!(text, "{byte:02x}");
-        }
-        Self(text)
+        Self(format!("{}{}", Self::PREFIX, hex::encode(hash)))
     }
 
     /// The whole text, with `sha256:`.
@@ -52,12 +47,6 @@ impl TryFrom<String> for Digest {
     type Error = String;
     fn try_from(text: String) -> Result<Self, Self::Error> {
         Self::parse(&text).ok_or_else(|| format!("{text:?} is not a sha256 digest"))
-    }
-}
-
-impl From<Digest> for String {
-    fn from(digest: Digest) -> Self {
-        digest.0
     }
 }
 

@@ -9,6 +9,7 @@ use std::ffi::{OsStr, OsString};
 use std::fs::File;
 use std::io;
 use std::os::fd::{AsFd, AsRawFd, OwnedFd};
+use std::os::unix::{ffi::OsStrExt as _, fs::MetadataExt as _};
 use std::path::Path;
 
 use minipod_fs::lookup::open_within;
@@ -17,6 +18,7 @@ use nix::fcntl::{AT_FDCWD, AtFlags, OFlag, OpenHow, ResolveFlag, open, openat, r
 use nix::sys::stat::{FileStat, Mode, SFlag, UtimensatFlags, fchmod, fstatat, futimens, mkdirat, mknodat, utimensat};
 use nix::sys::time::TimeSpec;
 use nix::unistd::{Gid, Uid, UnlinkatFlags, fchown, fchownat, linkat, symlinkat, unlinkat};
+use xattr::FileExt as _;
 
 /// Maximum number of symlinks that are followed on the way to one file, as in the kernel.
 const MAX_LINKS: u64 = 40;
@@ -136,7 +138,6 @@ impl Dir {
     /// as its root, so no symlink leads out of this directory. Names that do not exist stay as they are written. Also
     /// returns how many names were looked up. Fails with `ELOOP` after too many symlinks.
     pub(super) fn resolve_links(&self, path: &[u8]) -> io::Result<(Vec<u8>, u64)> {
-        use std::os::unix::ffi::OsStrExt as _;
         // The names are in reverse order, because the loop pops them from the end.
         let names = |path: &[u8]| path.split(|byte| *byte == b'/').rev().map(<[u8]>::to_vec).collect::<Vec<_>>();
         let (mut remaining, mut resolved, mut links, mut lookups) = (names(path), Vec::new(), 0, 0);
@@ -222,16 +223,12 @@ impl Dir {
 
     /// Whether this directory hides the content that the layers below have in it.
     pub(super) fn is_opaque(&self) -> bool {
-        use xattr::FileExt as _;
         let mark = self.0.try_clone().and_then(|fd| File::from(fd).get_xattr("trusted.overlay.opaque"));
         mark.is_ok_and(|mark| mark.is_some())
     }
 
     /// The attributes of this directory that belong to the image.
     pub(super) fn attributes(&self) -> io::Result<Attributes> {
-        use std::os::unix::ffi::OsStrExt as _;
-        use std::os::unix::fs::MetadataExt as _;
-        use xattr::FileExt as _;
         let file = File::from(self.0.try_clone()?);
         let metadata = file.metadata()?;
         let mut xattrs = Vec::new();
@@ -267,7 +264,6 @@ impl Dir {
 
     /// Makes this directory opaque: it hides the content that the layers below have in it.
     pub(super) fn make_opaque(&self) -> io::Result<()> {
-        use xattr::FileExt as _;
         File::from(self.0.try_clone()?).set_xattr("trusted.overlay.opaque", b"y")
     }
 
@@ -322,7 +318,6 @@ pub(super) fn set_file_meta(file: &File, meta: &Meta<'_>) -> io::Result<()> {
 }
 
 fn set_meta(file: &File, meta: &Meta<'_>) -> io::Result<()> {
-    use xattr::FileExt as _;
     fchown(file.as_fd(), Some(Uid::from_raw(meta.uid)), Some(Gid::from_raw(meta.gid)))?;
     fchmod(file, Mode::from_bits_truncate(meta.mode))?;
     for (name, value) in &meta.xattrs {

@@ -92,23 +92,17 @@ pub(super) fn unpack(
     let (dir_times, implied) = Default::default();
     let mut writer = Writer { top, layer: label, bytes: 0, dir_times, implied, free_directory_bytes, lookups: 0 };
     while let Some(entry) = tar.next()? {
-        tar.count_entries(label, 1)?;
+        tar.inner_mut().budget.entries(label, 1)?;
         // Implied directories and look-ups are counted after the work is done. That is safe, because one path causes at
         // most a few thousand of them.
         let implied = writer.write(&entry, &mut tar)?;
-        tar.count_entries(label, implied + std::mem::take(&mut writer.lookups))?;
+        tar.inner_mut().budget.entries(label, implied + std::mem::take(&mut writer.lookups))?;
     }
     let is_complete = tar.is_complete();
     writer.finish()?;
     let Writer { bytes, implied, .. } = writer;
     let (blob, diff) = stream.finish()?;
     Ok(Unpacked { blob, diff, bytes, implied, is_complete })
-}
-
-impl<R: Read> Tar<&mut Stream<'_, '_, R>> {
-    fn count_entries(&mut self, layer: &str, more: u64) -> Result<(), ImageError> {
-        self.inner_mut().budget.entries(layer, more)
-    }
 }
 
 // ------------------------------------------------------------------------------------------------------- the stream
@@ -208,16 +202,8 @@ impl<R: Read> Read for Stream<'_, '_, R> {
     fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
         let count = match &mut self.coding {
             Compression::Plain(reader) => reader.read(buffer)?,
-            Compression::Gzip(decoder, hash) => {
-                let count = decoder.read(buffer)?;
-                hash.update(&buffer[..count]);
-                count
-            }
-            Compression::Zstd(decoder, hash) => {
-                let count = decoder.read(buffer)?;
-                hash.update(&buffer[..count]);
-                count
-            }
+            Compression::Gzip(decoder, hash) => decoder.read(buffer).inspect(|count| hash.update(&buffer[..*count]))?,
+            Compression::Zstd(decoder, hash) => decoder.read(buffer).inspect(|count| hash.update(&buffer[..*count]))?,
         };
         self.count_bytes(count).map_err(io::Error::other)?;
         Ok(count)
@@ -447,13 +433,9 @@ impl Writer<'_> {
 
     fn finish(&self) -> Result<(), ImageError> {
         for (path, mtime) in self.dir_times.iter().rev() {
-            match self.top.open(path) {
-                Ok(dir) => {
-                    dir.set_mtime(*mtime).map_err(io_error("set the time of", Path::new(OsStr::from_bytes(path))))?;
-                }
-                // A later entry of the layer has replaced the directory.
-                Err(_) => continue,
-            }
+            // A later entry of the layer may have replaced the directory.
+            let Ok(dir) = self.top.open(path) else { continue };
+            dir.set_mtime(*mtime).map_err(io_error("set the time of", Path::new(OsStr::from_bytes(path))))?;
         }
         Ok(())
     }

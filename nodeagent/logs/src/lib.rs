@@ -121,19 +121,19 @@ async fn read(
     let changes = if follow { Changes::of(&path) } else { None };
     let mut writer_done = Box::pin(writer_done);
     let mut ending = false;
-    let mut reading = AsyncReader::new(path, &options);
+    let mut reader = Reader { file: LogFile::new(path, options.tail_lines), lines: Lines::new(&options) };
     let mut last_check = Instant::now();
     loop {
-        match reading.drain(sender).await? {
-            Drained::Finished => return Ok(()),
-            Drained::AtEnd if !follow || ending => return reading.finish(sender).await,
-            Drained::AtEnd => {}
+        let Some(drained) = reader.drain(sender).await? else { return Ok(()) };
+        reader = drained;
+        if !follow || ending {
+            break;
         }
         // Some lines stay incomplete for hours, for example when a program draws a progress bar. So incomplete lines
         // are sent after a while. A line that is completed before then is sent whole.
         if last_check.elapsed() >= CHECK_INTERVAL {
             last_check = Instant::now();
-            if reading.release_old_pieces() {
+            if reader.lines.release_old_pieces() {
                 continue;
             }
         }
@@ -145,6 +145,14 @@ async fn read(
             () = sender.closed() => return Ok(()),
         }
     }
+    // These lines will never be complete.
+    let rest = reader.lines.finish();
+    for chunk in rest.chunks(CHUNK_BYTES) {
+        if sender.send(Ok(Chunk { data: chunk.to_vec(), missed_lines: 0 })).await.is_err() {
+            break;
+        }
+    }
+    Ok(())
 }
 
 /// Returns when there may be more to read.
@@ -180,72 +188,30 @@ impl Changes {
     }
 }
 
-enum Drained {
-    /// There is nothing more to read now.
-    AtEnd,
-    /// `limit_bytes` is reached, the caller has dropped the stream, or the runtime is shutting down.
-    Finished,
-}
-
-/// Runs a [`Reader`] on a thread that may block, and sends its chunks. The field `reader` is `None` while that thread
-/// owns the reader.
-struct AsyncReader {
-    reader: Option<Reader>,
-}
-
 struct Reader {
     file: LogFile,
     lines: Lines,
 }
 
-impl AsyncReader {
-    fn new(path: PathBuf, options: &LogOptions) -> Self {
-        Self { reader: Some(Reader { file: LogFile::new(path, options.tail_lines), lines: Lines::new(options) }) }
-    }
-
-    /// Sends everything that can be read now.
-    async fn drain(&mut self, sender: &Sender) -> Result<Drained, LogError> {
+impl Reader {
+    /// Sends everything that can be read now, and reads it on a thread that may block. `None` if `limit_bytes` is
+    /// reached, the caller has dropped the stream, or the runtime is shutting down.
+    async fn drain(self, sender: &Sender) -> Result<Option<Self>, LogError> {
+        let mut reader = self;
         loop {
-            let Some(mut inner) = self.reader.take() else { return Ok(Drained::Finished) };
-            let step = tokio::task::spawn_blocking(move || {
-                let out = inner.fill();
-                (inner, out)
-            });
-            // The runtime is shutting down.
-            let Ok((inner, out)) = step.await else { return Ok(Drained::Finished) };
-            let (chunk, at_end) = out?;
-            let is_limit_reached = inner.lines.is_finished();
-            self.reader = Some(inner);
-            if chunk != Chunk::default() && sender.send(Ok(chunk)).await.is_err() || is_limit_reached {
-                return Ok(Drained::Finished);
+            let step = tokio::task::spawn_blocking(move || (reader.fill(), reader));
+            let Ok((filled, returned)) = step.await else { return Ok(None) };
+            reader = returned;
+            let (chunk, at_end) = filled?;
+            if chunk != Chunk::default() && sender.send(Ok(chunk)).await.is_err() || reader.lines.is_finished() {
+                return Ok(None);
             }
             if at_end {
-                return Ok(Drained::AtEnd);
+                return Ok(Some(reader));
             }
         }
     }
 
-    /// Prepares lines that have been incomplete for a while, so that they are sent next. Returns false if there are
-    /// none.
-    fn release_old_pieces(&mut self) -> bool {
-        self.reader.as_mut().is_some_and(|inner| inner.lines.release_old_pieces())
-    }
-
-    /// Sends the lines that will never be complete.
-    async fn finish(mut self, sender: &Sender) -> Result<(), LogError> {
-        if let Some(mut inner) = self.reader.take() {
-            let rest = inner.lines.finish();
-            for chunk in rest.chunks(CHUNK_BYTES) {
-                if sender.send(Ok(Chunk { data: chunk.to_vec(), missed_lines: 0 })).await.is_err() {
-                    break;
-                }
-            }
-        }
-        Ok(())
-    }
-}
-
-impl Reader {
     /// Reads the next chunk. Also returns whether there is nothing more to read now.
     fn fill(&mut self) -> Result<(Chunk, bool), LogError> {
         let mut at_end = false;

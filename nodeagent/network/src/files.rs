@@ -4,6 +4,8 @@
 use std::fmt::Write as _;
 use std::net::IpAddr;
 
+pub use minipod_proto::v1::HostAlias;
+
 /// Limit of a host name without dots (RFC 1123).
 const MAX_LABEL_BYTES: usize = 63;
 /// Limit of the UTS namespace (uname(2): 65 with the final NUL).
@@ -63,7 +65,7 @@ pub fn hostnames(input: &HostnameInput<'_>) -> Result<Hostnames, String> {
     let hostname = match input.hostname {
         // A pod's name may be longer than a host name and may have dots. The truncated name must not end in a hyphen or
         // a dot.
-        "" => cut(input.pod_name, MAX_LABEL_BYTES).trim_end_matches(['-', '.']).to_owned(),
+        "" => input.pod_name[..input.pod_name.floor_char_boundary(MAX_LABEL_BYTES)].trim_end_matches(['-', '.']).to_owned(),
         explicit => explicit.to_owned(),
     };
     let domain = match input.subdomain {
@@ -82,24 +84,6 @@ pub fn hostnames(input: &HostnameInput<'_>) -> Result<Hostnames, String> {
         ));
     }
     Ok(Hostnames { hostname, domain, uts })
-}
-
-/// The beginning of a text: whole characters, at most this many bytes.
-fn cut(text: &str, bytes: usize) -> &str {
-    let mut end = bytes.min(text.len());
-    while !text.is_char_boundary(end) {
-        end -= 1;
-    }
-    &text[..end]
-}
-
-/// An entry of spec.hostAliases.
-#[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct HostAlias {
-    /// The address.
-    pub ip: String,
-    /// The host names that stand for this address.
-    pub hostnames: Vec<String>,
 }
 
 /// /etc/hosts of a pod with its own network.

@@ -83,27 +83,17 @@ impl Netlink {
 
     /// Sends one request that is answered with one object.
     pub(super) fn get(&mut self, message: RouteNetlinkMessage) -> io::Result<RouteNetlinkMessage> {
-        let mut bytes = Vec::new();
-        self.append(&mut bytes, message, 0);
-        self.send(&bytes)?;
-        loop {
-            for message in self.receive()? {
-                if message.header.sequence_number != self.sequence {
-                    continue;
-                }
-                match message.payload {
-                    NetlinkPayload::InnerMessage(object) => return Ok(object),
-                    NetlinkPayload::Error(answer) if answer.code.is_some() => return Err(answer.to_io()),
-                    _ => {}
-                }
-            }
-        }
+        self.ask(message, 0)?.pop().ok_or_else(|| io::ErrorKind::UnexpectedEof.into())
     }
 
     /// Requests all objects of a kind.
     pub(super) fn dump(&mut self, message: RouteNetlinkMessage) -> io::Result<Vec<RouteNetlinkMessage>> {
+        self.ask(message, NLM_F_DUMP)
+    }
+
+    fn ask(&mut self, message: RouteNetlinkMessage, flags: u16) -> io::Result<Vec<RouteNetlinkMessage>> {
         let mut bytes = Vec::new();
-        self.append(&mut bytes, message, NLM_F_DUMP);
+        self.append(&mut bytes, message, flags);
         self.send(&bytes)?;
         let mut objects = Vec::new();
         loop {
@@ -112,6 +102,7 @@ impl Netlink {
                     continue;
                 }
                 match message.payload {
+                    NetlinkPayload::InnerMessage(object) if flags & NLM_F_DUMP == 0 => return Ok(vec![object]),
                     NetlinkPayload::InnerMessage(object) => objects.push(object),
                     NetlinkPayload::Done(_) => return Ok(objects),
                     NetlinkPayload::Error(answer) if answer.code.is_some() => return Err(answer.to_io()),

@@ -1,7 +1,6 @@
 //! Makes the bridge, connects pods to it, and keeps the routes and packet rules of the pod network.
 
 use std::collections::{BTreeMap, BTreeSet, HashSet};
-use std::fmt::Write as _;
 use std::io;
 use std::net::{IpAddr, Ipv4Addr};
 use std::path::PathBuf;
@@ -23,7 +22,7 @@ use super::netlink::Netlink;
 use super::policies::frames;
 use super::ports::{PortForward, PortForwards, PortMapping};
 use super::reachability::{ProbedNodes, Reachability};
-use super::requests::{all_links, creation_error, delete_link, find_link, is_errno, netlink_error};
+use super::requests::{all_links, creation_error, delete_link, delete_link_named, find_link, is_errno, netlink_error};
 use super::routes::{self, NodeRoute, Tunnel};
 use super::{ApiForward, Attachment, Cidr, NetError, Netns, conntrack, echo, firewall, inspect};
 
@@ -488,10 +487,7 @@ impl Network {
         for link in shared.veths(netlink)? {
             delete_link(netlink, &link)?;
         }
-        match find_link(netlink, &shared.config.bridge)? {
-            Some(bridge) => delete_link(netlink, &bridge),
-            None => Ok(()),
-        }
+        delete_link_named(netlink, &shared.config.bridge)
     }
 }
 
@@ -506,12 +502,8 @@ pub fn remove_from_machine(bridge: &str) -> Result<(), NetError> {
     frames::remove(bridge);
     let netlink = &mut Netlink::open().map_err(|error| netlink_error("open", "netlink", error))?;
     routes::remove_all(netlink)?;
-    for name in [&routes::tunnel_name(bridge), bridge] {
-        if let Some(link) = find_link(netlink, name)? {
-            delete_link(netlink, &link)?;
-        }
-    }
-    Ok(())
+    delete_link_named(netlink, &routes::tunnel_name(bridge))?;
+    delete_link_named(netlink, bridge)
 }
 
 impl Drop for Network {
@@ -708,10 +700,7 @@ const VETH: &str = "mp";
 /// The `n`th candidate for the name of a pod's veth. It has 14 bytes; the kernel allows 15.
 fn veth_name(uid: &str, n: u32) -> String {
     let hash = Sha256::new().chain_update(uid).chain_update(n.to_le_bytes()).finalize();
-    hash.iter().take(6).fold(String::from(VETH), |mut name, byte| {
-        let _ = write!(name, "{byte:02x}");
-        name
-    })
+    format!("{VETH}{}", hex::encode(&hash[..6]))
 }
 
 /// The names that a pod's veth can have, the most likely first.

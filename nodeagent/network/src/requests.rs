@@ -31,6 +31,11 @@ pub(super) fn delete_link(netlink: &mut Netlink, link: &Link) -> Result<(), NetE
     }
 }
 
+/// Removes the link of this name, if there is one.
+pub(super) fn delete_link_named(netlink: &mut Netlink, name: &str) -> Result<(), NetError> {
+    find_link(netlink, name)?.map_or(Ok(()), |link| delete_link(netlink, &link))
+}
+
 /// Whether an error has this number.
 pub(super) fn is_errno(error: &io::Error, errno: Errno) -> bool {
     error.raw_os_error() == Some(errno as i32)

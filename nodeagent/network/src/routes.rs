@@ -20,7 +20,7 @@ use nix::errno::Errno;
 
 use super::links::{self, Hop, Link, NodePath};
 use super::netlink::Netlink;
-use super::requests::{all_links, creation_error, delete_link, find_link, is_errno, netlink_error};
+use super::requests::{all_links, creation_error, delete_link, delete_link_named, find_link, is_errno, netlink_error};
 use super::{Cidr, NetConfig, NetError};
 
 /// Bytes that the tunnel adds to a packet: 20 of IPv4, 8 of UDP, 8 of VXLAN.
@@ -198,7 +198,8 @@ fn decide(local: &LocalNode, hops: impl Iterator<Item = (NodeRoute, Result<Hop, 
 pub(super) fn apply(netlink: &mut Netlink, config: &NetConfig, plan: Plan) -> Result<(), NetError> {
     let Plan { paths, mut unreachable, link_mtu } = plan;
     let tunnel = match link_mtu {
-        None => remove_tunnel(netlink, config).map(|()| None),
+        // The kernel removes the routes of the tunnel with it.
+        None => delete_link_named(netlink, &tunnel_name(&config.bridge)).map(|()| None),
         Some(mtu) => ensure_tunnel(netlink, config, mtu.saturating_sub(OVERHEAD_BYTES)).map(Some),
     };
     if let Err(error) = &tunnel {
@@ -300,14 +301,6 @@ pub(super) fn find_tunnel(netlink: &mut Netlink, config: &NetConfig) -> Result<O
         delete_link(netlink, &old)?;
     }
     Ok(existing)
-}
-
-/// Removes the tunnel device. The kernel removes its routes with it.
-pub(super) fn remove_tunnel(netlink: &mut Netlink, config: &NetConfig) -> Result<(), NetError> {
-    match find_link(netlink, &tunnel_name(&config.bridge))? {
-        Some(link) => delete_link(netlink, &link),
-        None => Ok(()),
-    }
 }
 
 #[cfg(test)]

@@ -154,8 +154,7 @@ impl Profile {
         // thread. The other flags are refused: some of them make programs faster and less safe.
         let is_unsupported = |flag: &&String| !matches!(flag.as_str(), "SECCOMP_FILTER_FLAG_TSYNC");
         if let Some(flag) = self.flags.iter().find(is_unsupported) {
-            let wanted = "no flag but SECCOMP_FILTER_FLAG_TSYNC";
-            return Err(ProfileError::InvalidValue { field: "flags", value: flag.clone(), wanted });
+            return Err(invalid("flags", flag, "no flag but SECCOMP_FILTER_FLAG_TSYNC"));
         }
         must_have_number("defaultErrno", &self.default_errno, self.default_errno_ret)?;
         let otherwise = action("defaultAction", &self.default_action, self.default_errno_ret)?;
@@ -179,11 +178,7 @@ impl Profile {
                         // them, a mistake in a name would allow a call that the profile wants to restrict.
                         None if must_know_names && !is_system_call(name) => {
                             let wanted = "the name of a system call, the default lets all others through";
-                            return Err(ProfileError::InvalidValue {
-                                field: "syscalls.names",
-                                value: name.clone(),
-                                wanted,
-                            });
+                            return Err(invalid("syscalls.names", name, wanted));
                         }
                         None => {}
                     }
@@ -213,18 +208,13 @@ impl Entry {
         let has_capability = |name: &String| {
             let bit = capability_bit(name);
             let wanted = "the name of a capability such as CAP_SYS_ADMIN";
-            let bit = bit.ok_or_else(|| ProfileError::InvalidValue { field: "caps", value: name.clone(), wanted })?;
+            let bit = bit.ok_or_else(|| invalid("caps", name, wanted))?;
             Ok(facts.capabilities & bit != 0)
         };
         let new_enough = |version: &String| {
             let parts = version.split_once('.');
             let numbers = parts.and_then(|(major, minor)| Some((major.parse().ok()?, minor.parse().ok()?)));
-            let wanted = "major.minor such as 4.8";
-            let min_version: (u32, u32) = numbers.ok_or_else(|| ProfileError::InvalidValue {
-                field: "minKernel",
-                value: version.clone(),
-                wanted,
-            })?;
+            let min_version: (u32, u32) = numbers.ok_or_else(|| invalid("minKernel", version, "major.minor such as 4.8"))?;
             Ok::<bool, ProfileError>(facts.kernel >= min_version)
         };
         let (includes, excludes) = (&self.includes, &self.excludes);
@@ -256,8 +246,7 @@ impl Entry {
 
 fn condition(argument: &Argument) -> Result<Condition, ProfileError> {
     if argument.index > 5 {
-        let (value, wanted) = (argument.index.to_string(), "0 to 5");
-        return Err(ProfileError::InvalidValue { field: "args.index", value, wanted });
+        return Err(invalid("args.index", &argument.index.to_string(), "0 to 5"));
     }
     let plain = |comparison| Condition { argument: argument.index, comparison, value: argument.value };
     Ok(match argument.op.as_str() {
@@ -270,10 +259,7 @@ fn condition(argument: &Argument) -> Result<Condition, ProfileError> {
         "SCMP_CMP_MASKED_EQ" => {
             Condition { value: argument.value_two, ..plain(Comparison::EqualUnder(argument.value)) }
         }
-        other => {
-            let wanted = "SCMP_CMP_NE, LT, LE, EQ, GE, GT or MASKED_EQ";
-            return Err(ProfileError::InvalidValue { field: "args.op", value: other.to_owned(), wanted });
-        }
+        other => return Err(invalid("args.op", other, "SCMP_CMP_NE, LT, LE, EQ, GE, GT or MASKED_EQ")),
     })
 }
 
@@ -283,8 +269,11 @@ fn must_have_number(field: &'static str, name: &str, number: Option<u16>) -> Res
     if name.is_empty() || number.is_some() {
         return Ok(());
     }
-    let wanted = "its number beside it, as defaultErrnoRet or errnoRet";
-    Err(ProfileError::InvalidValue { field, value: name.to_owned(), wanted })
+    Err(invalid(field, name, "its number beside it, as defaultErrnoRet or errnoRet"))
+}
+
+fn invalid(field: &'static str, value: &str, wanted: &'static str) -> ProfileError {
+    ProfileError::InvalidValue { field, value: value.to_owned(), wanted }
 }
 
 fn action(field: &'static str, word: &str, number: Option<u16>) -> Result<Action, ProfileError> {
@@ -298,7 +287,7 @@ fn action(field: &'static str, word: &str, number: Option<u16>) -> Result<Action
         "SCMP_ACT_ALLOW" => Action::Allow,
         other => {
             let wanted = "SCMP_ACT_ALLOW, ERRNO, KILL, KILL_PROCESS, KILL_THREAD, TRAP, TRACE or LOG";
-            return Err(ProfileError::InvalidValue { field, value: other.to_owned(), wanted });
+            return Err(invalid(field, other, wanted));
         }
     })
 }
