@@ -20,8 +20,7 @@ use minipod_proto::v1::{Container, Pod};
 use crate::clock::boot_ms;
 use crate::image::gc;
 use crate::manifest::{Uid, grace_ms, key_of};
-use crate::metrics::{DISK_LIMIT_SIGNAL, Metrics};
-use crate::node::local::LocalNode;
+use crate::metrics::DISK_LIMIT_SIGNAL;
 use crate::node::machine::{FileSystem, memory, tasks};
 use crate::node::pressure::disk_limits::{self, DiskUse};
 use crate::node::pressure::disk_usage::{Usage, measure};
@@ -29,12 +28,10 @@ use crate::node::pressure::eviction::{
     self, CrossedThreshold, Eviction, PendingEvictions, PodUse, SignalValue, ThresholdHistory, Use,
 };
 use crate::node::pressure::thresholds::Signal;
-use crate::paths::Paths;
 use crate::pod::host::PodHost;
-use crate::pod::images::{Images, Remover};
+use crate::pod::images::Remover;
 use crate::pod::named_images::NamedImages;
 use crate::pod::pods::Pods;
-use crate::pod::state::PodStates;
 
 /// The settings from the agent's flags.
 #[derive(Debug, Clone)]
@@ -55,13 +52,9 @@ pub struct HousekeepingSettings {
 #[derive(Debug)]
 pub struct Housekeeper {
     settings: HousekeepingSettings,
-    paths: Paths,
-    node: Arc<LocalNode>,
+    host: Arc<PodHost>,
     pods: Arc<Pods>,
-    states: Arc<PodStates>,
-    images: Arc<Images>,
     named_images: NamedImages,
-    metrics: Arc<Metrics>,
     history: ThresholdHistory,
     pending: PendingEvictions,
     cgroups: Option<Cgroups>,
@@ -71,16 +64,12 @@ impl Housekeeper {
     /// Measures the node for the first time. Call this before any pod starts, so that a node which is already under
     /// pressure refuses new pods.
     #[must_use]
-    pub fn new(settings: HousekeepingSettings, pods: Arc<Pods>, host: &PodHost) -> Self {
+    pub fn new(settings: HousekeepingSettings, pods: Arc<Pods>, host: Arc<PodHost>) -> Self {
         let mut keeper = Self {
             named_images: NamedImages::new(settings.interval),
             settings,
-            paths: host.paths.clone(),
-            node: host.node.clone(),
+            host,
             pods,
-            states: host.states.clone(),
-            images: host.images.clone(),
-            metrics: host.metrics.clone(),
             history: ThresholdHistory::default(),
             pending: PendingEvictions::default(),
             cgroups: Cgroups::detect().ok(),
@@ -110,7 +99,7 @@ impl Housekeeper {
     fn measure(&mut self) -> Option<CrossedThreshold> {
         let signals = signals(&self.settings.data_dir);
         let (conditions, crossed) = eviction::observe(&self.settings.eviction, &mut self.history, &signals, boot_ms());
-        self.node.set_conditions(conditions);
+        self.host.node.set_conditions(conditions);
         crossed
     }
 
@@ -134,7 +123,7 @@ impl Housekeeper {
         let Some(crossed) = crossed.filter(|_| !(evicted || disk_is_short && freed != Some(false))) else { return };
         // The agent removes a pod's data directory after the pod's processes have ended. So an evicted pod without this
         // directory has freed its memory and its disk space.
-        let paths = &self.paths;
+        let paths = &self.host.paths;
         if self.pending.is_awaited(boot_ms(), |uid| paths.pod(uid).data.exists()) {
             tracing::info!(signal = %crossed.signal(), "the node is short until a pod that was evicted has ended");
             return;
@@ -148,7 +137,7 @@ impl Housekeeper {
     }
 
     fn evict(&mut self, eviction: &Eviction, signal: &'static str) {
-        *self.metrics.counts().evictions.entry(signal).or_default() += 1;
+        *self.host.metrics.counts().evictions.entry(signal).or_default() += 1;
         tracing::warn!(uid = %eviction.uid, message = eviction.message, grace_ms = eviction.grace_ms, "a pod is evicted");
         self.pods.evict(&eviction.uid, &eviction.message, eviction.grace_ms);
         self.pending.note(eviction, boot_ms());
@@ -158,19 +147,19 @@ impl Housekeeper {
     /// (`disk_is_short`). Also removes images that were unused for longer than their maximum age. Returns whether that
     /// freed anything, or `None` while the agent does not know which images are in use.
     fn remove_images(&mut self, disk_is_short: bool) -> Option<bool> {
-        let dropped_blobs = disk_is_short && self.images.puller.drop_kept_blobs();
-        if self.states.images_in_use().is_none() {
+        let dropped_blobs = disk_is_short && self.host.images.puller.drop_kept_blobs();
+        if self.host.states.images_in_use().is_none() {
             tracing::debug!("not all pods are known yet: every image stays");
             return None;
         }
         let disk = FileSystem::of(&self.settings.data_dir).unwrap_or_default();
-        let store = &self.images.store;
+        let store = &self.host.images.store;
         let plan = |images: &[gc::Candidate]| {
             let times = (store.opened_wall_ms(), store.now_ms());
             gc::plan(&self.settings.images, (disk.capacity_bytes, disk.available_bytes), images, times, disk_is_short)
         };
-        let choose = |all: &[gc::Candidate]| self.named_images.choose(&self.images, all, disk_is_short, plan);
-        match self.images.remove_unused(Remover::Collection, choose) {
+        let choose = |all: &[gc::Candidate]| self.named_images.choose(&self.host.images, all, disk_is_short, plan);
+        match self.host.images.remove_unused(Remover::Collection, choose) {
             Ok(removed) => Some(dropped_blobs || !removed.is_empty()),
             Err(error) => {
                 tracing::warn!(error = crate::report::chain(&error), "an unused image stays");
@@ -183,7 +172,8 @@ impl Housekeeper {
     fn pod_use(&self, uid: &Uid, pod: &Pod, with_disk: bool) -> PodUse {
         let group = self.cgroups.as_ref().map(|cgroups| cgroups.pod(&self.settings.cgroup_root, &uid.0));
         let disk = if with_disk { self.disk_use(uid, pod) } else { DiskUse::default() };
-        let (runs, used) = (self.states.get(uid).map(|state| state.runs).unwrap_or_default(), Group::working_set_bytes);
+        let runs = self.host.states.get(uid).map(|state| state.runs).unwrap_or_default();
+        let used = Group::working_set_bytes;
         let container_use = |container: &Container| {
             let name = &container.name;
             let requests = container_requests(container).unwrap_or_default();
@@ -214,7 +204,7 @@ impl Housekeeper {
 
     /// Measures the pod's disk use.
     fn disk_use(&self, uid: &Uid, pod: &Pod) -> DiskUse {
-        let (paths, logs) = (self.paths.pod(uid), self.paths.logs_of(pod, uid));
+        let (paths, logs) = (self.host.paths.pod(uid), self.host.paths.logs_of(pod, uid));
         let mut all = Usage::default();
         let mut add_to_total = |usage: Usage| {
             all = all.and(usage);

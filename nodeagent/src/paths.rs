@@ -301,6 +301,12 @@ impl PodPaths {
     }
 }
 
+/// A path as a text for a message of a protocol.
+#[must_use]
+pub fn path_text(path: &Path) -> String {
+    path.to_string_lossy().into_owned()
+}
+
 /// Turns a name into a single path component. The API server has already validated the name. This only makes sure that
 /// a bug elsewhere does not give access to other directories.
 fn plain(name: &str) -> String {

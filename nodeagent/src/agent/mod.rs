@@ -207,10 +207,9 @@ impl Agent {
         let sources = Arc::new(Sources::load(paths.sources()));
         let care = Arc::new(VolumeCare { states: states.clone(), outbox: outbox.clone() });
         let mounter = crate::volumes::external::mounter(&node, &paths, kubelet_dirs.clone(), &tokens, care)?;
-        let security = Arc::new(security(config, users));
         let host = Arc::new(PodHost {
             freezer,
-            sleep: sleep.clone(),
+            sleep,
             settings: pod_settings(config),
             devices: DeviceManager::load(devices::settings(config), &paths, kubelet_dirs.clone()),
             kubelet_dirs,
@@ -224,8 +223,8 @@ impl Agent {
             mounter,
             refreshing: Mutex::default(),
             outbox: outbox.clone(),
-            images: images.clone(),
-            security: security.clone(),
+            images,
+            security: Arc::new(security(config, users)),
             supervisors,
             steps: StepPermits::default(),
             leases: leases.clone(),
@@ -238,22 +237,11 @@ impl Agent {
             Arc::new_cyclic(|pods| Pods::new(Box::new(WorkerSpawner { host: host.clone(), pods: pods.clone() })));
         let streams = Arc::new(Streams {
             limits: StreamLimits::default(),
-            sleep,
+            host: host.clone(),
             pages: Arc::new(Pages::new(host.clone(), config.cgroup_root.clone(), config.login_path())),
-            node: node.name.clone(),
             dialer: dialer.clone(),
             cluster: cluster.clone(),
-            paths: paths.clone(),
-            claim_data: Arc::new(ClaimData::new(
-                node.name.clone(),
-                paths.clone(),
-                states.clone(),
-                host.freezer.clone(),
-            )),
-            pods: states,
-            images,
-            security,
-            network: network.clone(),
+            claim_data: Arc::new(ClaimData::new(node.name.clone(), paths.clone(), states, host.freezer.clone())),
             cgroup_root: config.cgroup_root.clone(),
         });
         let sessions = Sessions {
@@ -291,7 +279,7 @@ impl Agent {
     /// call it before [`Self::adopt_pods`].
     #[must_use]
     pub fn housekeeper(&self) -> Housekeeper {
-        Housekeeper::new(self.housekeeping.clone(), self.pods.clone(), &self.host)
+        Housekeeper::new(self.housekeeping.clone(), self.pods.clone(), self.host.clone())
     }
 
     /// Checks that the machine has what containers need, and limits the resources of all pods. A node that lacks

@@ -112,15 +112,9 @@ impl Outbox {
     /// Waits until there may be something to send. Cancel safe.
     pub async fn changed(&self) {
         let events_due = lock(&self.inner).events_due;
-        let due = async {
-            match events_due {
-                Some(at) => sleep_until(at).await,
-                None => std::future::pending().await,
-            }
-        };
         tokio::select! {
             () = self.changed.notified() => {}
-            () = due => {}
+            () = sleep_until(events_due.unwrap_or_else(Instant::now)), if events_due.is_some() => {}
         }
     }
 

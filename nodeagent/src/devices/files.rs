@@ -10,6 +10,8 @@ use std::path::{Path, PathBuf};
 use minipod_fs::{FileError, file_error};
 use minipod_podshim::protocol::{ContainerSpec, Device, DeviceNumber, Mount, MountKind};
 
+use crate::paths::path_text;
+
 /// These entries of a directory have the node's terminals, or files of its users.
 const LEFT_OUT: [&str; 5] = ["console", "pts", "shm", "mqueue", "fd"];
 
@@ -29,8 +31,8 @@ pub(super) fn expand(device: Device) -> Result<Vec<Device>, FileError> {
                 Ok(kind) if kind.is_dir() => dirs.push((entry.path(), target)),
                 Ok(kind) if !kind.is_symlink() && number_at(&entry.path()).is_some() => {
                     found.push(Device {
-                        host_path: text(&entry.path()),
-                        container_path: text(&target),
+                        host_path: path_text(&entry.path()),
+                        container_path: path_text(&target),
                         ..device.clone()
                     });
                 }
@@ -65,7 +67,7 @@ pub(super) fn add_other_paths(spec: &mut ContainerSpec) {
             if path == Path::new(&spec.mounts[index].target) {
                 spec.mounts.remove(index);
             }
-            add(spec, Device { container_path: text(&path), ..device.clone() });
+            add(spec, Device { container_path: path_text(&path), ..device.clone() });
         }
     }
 }
@@ -89,8 +91,4 @@ fn number_at(path: &Path) -> Option<DeviceNumber> {
     let is_block = found.file_type().is_block_device();
     let number = DeviceNumber { is_block, major: libc::major(found.rdev()), minor: libc::minor(found.rdev()) };
     (is_block || found.file_type().is_char_device()).then_some(number)
-}
-
-fn text(path: &Path) -> String {
-    path.to_string_lossy().into_owned()
 }

@@ -107,24 +107,21 @@ impl Resources {
         let present = Self::of(Some(stated));
         let cpu = |milli: u64| Quantity::from_milli(i64::try_from(milli).unwrap_or(i64::MAX)).to_string();
         let memory = |bytes: u64| Quantity::from_size(bytes).to_string();
-        let mut put =
-            |map: fn(&mut ResourceRequirements) -> &mut BTreeMap<String, String>, name: &str, text: Option<String>| {
-                match text {
-                    Some(text) => drop(map(&mut all).insert(name.to_owned(), text)),
-                    None => drop(map(&mut all).remove(name)),
-                }
-            };
+        let put = |map: &mut BTreeMap<String, String>, name: &str, text: Option<String>| match text {
+            Some(text) => drop(map.insert(name.to_owned(), text)),
+            None => drop(map.remove(name)),
+        };
         if self.cpu_request_milli != present.cpu_request_milli {
-            put(|all| &mut all.requests, "cpu", self.cpu_request_milli.map(cpu));
+            put(&mut all.requests, "cpu", self.cpu_request_milli.map(cpu));
         }
         if self.cpu_limit_milli != present.cpu_limit_milli {
-            put(|all| &mut all.limits, "cpu", self.cpu_limit_milli.map(cpu));
+            put(&mut all.limits, "cpu", self.cpu_limit_milli.map(cpu));
         }
         if self.memory_request_bytes != present.memory_request_bytes {
-            put(|all| &mut all.requests, "memory", self.memory_request_bytes.map(memory));
+            put(&mut all.requests, "memory", self.memory_request_bytes.map(memory));
         }
         if self.memory_limit_bytes != present.memory_limit_bytes {
-            put(|all| &mut all.limits, "memory", self.memory_limit_bytes.map(memory));
+            put(&mut all.limits, "memory", self.memory_limit_bytes.map(memory));
         }
         all
     }

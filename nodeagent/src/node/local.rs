@@ -265,12 +265,11 @@ impl LocalNode {
         }
         let endpoints =
             |port: u16| NodeDaemonEndpoints { kubelet_endpoint: Some(DaemonEndpoint { port: port.into() }) };
-        let status = NodeStatus { daemon_endpoints: self.settings.kubelet_port.map(endpoints), ..status };
-        let status = NodeStatus { declared_features: self.settings.features.clone(), ..status };
-        let status = NodeStatus { refused_ports: lock(&self.refused_ports).clone(), ..status };
-        let gateway = lock(&self.gateway).clone().map(Box::new);
-        let moving_addresses = lock(&self.moving_addresses).clone().map(Box::new);
-        let status = NodeStatus { gateway, moving_addresses, ..status };
+        status.daemon_endpoints = self.settings.kubelet_port.map(endpoints);
+        status.declared_features.clone_from(&self.settings.features);
+        status.refused_ports.clone_from(&lock(&self.refused_ports));
+        status.gateway = lock(&self.gateway).clone().map(Box::new);
+        status.moving_addresses = lock(&self.moving_addresses).clone().map(Box::new);
         *last = Some((boot_ms(), status.clone()));
         status
     }

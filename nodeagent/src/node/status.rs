@@ -107,25 +107,14 @@ fn conditions(measured: Measured<'_>, previous: Option<&NodeStatus>, now_wall_ms
     let is_ready = not_ready.is_none();
     let ready = not_ready.unwrap_or_else(|| ("AgentReady", "the agent is posting ready status".to_owned()));
     let status_text = |is_true: bool| if is_true { "True" } else { "False" };
+    let pids = format!("{} % of the process ids free", measured.pids_free_percent);
+    let pressure = |kind, is_low: bool, [low, enough]: [&'static str; 2], message| {
+        (kind, status_text(is_low), if is_low { low } else { enough }, message)
+    };
     let entries = [
-        (
-            "MemoryPressure",
-            status_text(low_memory),
-            if low_memory { "NodeHasInsufficientMemory" } else { "NodeHasSufficientMemory" },
-            memory,
-        ),
-        (
-            "DiskPressure",
-            status_text(low_disk),
-            if low_disk { "NodeHasDiskPressure" } else { "NodeHasNoDiskPressure" },
-            disk,
-        ),
-        (
-            "PIDPressure",
-            status_text(low_pids),
-            if low_pids { "NodeHasInsufficientPID" } else { "NodeHasSufficientPID" },
-            format!("{} % of the process ids free", measured.pids_free_percent),
-        ),
+        pressure("MemoryPressure", low_memory, ["NodeHasInsufficientMemory", "NodeHasSufficientMemory"], memory),
+        pressure("DiskPressure", low_disk, ["NodeHasDiskPressure", "NodeHasNoDiskPressure"], disk),
+        pressure("PIDPressure", low_pids, ["NodeHasInsufficientPID", "NodeHasSufficientPID"], pids),
         match measured.reach {
             Reachability::Unknown => {
                 let message = "no other node has answered over the pod network yet".to_owned();

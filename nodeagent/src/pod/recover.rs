@@ -33,10 +33,7 @@ pub fn adopt_pods(paths: &Paths, pods: &Pods) -> usize {
             // the API server still has the pod, it sends the pod soon, and the pod starts from the beginning.
             _ => (placeholder_pod(&uid), true),
         };
-        pods.adopt(
-            uid,
-            Desired { pod: Arc::new(pod), is_from_server: false, is_deleted, evicted: None, shutdown_ms: None },
-        );
+        pods.adopt(uid, Desired { is_from_server: false, is_deleted, ..Desired::from_server(Arc::new(pod)) });
     }
     count
 }

@@ -3,7 +3,7 @@
 
 use std::sync::Arc;
 
-use minipod_proto::v1::{Container, ContainerRestartRule, Lifecycle, Pod, PodHelper, PodSpec};
+use minipod_proto::v1::{Container, ContainerRestartRule, Lifecycle, Pod, PodHelper};
 use minipod_proto::{DEFAULT_GRACE_SECONDS, resize};
 
 use crate::manifest::resources::Resources;
@@ -16,24 +16,13 @@ use crate::pod::plan::model::{
 /// the refusal, because they depend on this node.
 #[must_use]
 pub fn pod_spec_view(pod: &Pod) -> PodSpecView {
-    let empty = PodSpec::default();
-    let spec = pod.spec.as_ref().unwrap_or(&empty);
+    let spec = pod.spec();
     let restart = policy(&spec.restart_policy).unwrap_or(RestartPolicy::Always);
     let init = spec.init_containers.iter().map(|container| ContainerSpecView {
         helper: spec.helper_run_as(&container.name).map(helper_view),
         ..init_spec_view(container, restart)
     });
-    let apps = spec.containers.iter().map(|container| ContainerSpecView {
-        name: container.name.clone(),
-        kind: Kind::App,
-        image: container.image.clone(),
-        restart: policy(&container.restart_policy).unwrap_or(restart),
-        rules: rules(container),
-        gates: gates(container),
-        resources: Resources::of(container.resources.as_ref()),
-        resize: resize_policy(container),
-        helper: None,
-    });
+    let app_view = |app: &Container| spec_view(app, Kind::App, policy(&app.restart_policy).unwrap_or(restart));
     let debug = spec.ephemeral_containers.iter().map(|container| ContainerSpecView {
         name: container.name.clone(),
         kind: Kind::Debug,
@@ -48,7 +37,7 @@ pub fn pod_spec_view(pod: &Pod) -> PodSpecView {
     let (namespace, name) = key_of(pod);
     PodSpecView {
         display_name: format!("{namespace}/{name}"),
-        containers: init.chain(apps).chain(debug).collect(),
+        containers: init.chain(spec.containers.iter().map(app_view)).chain(debug).collect(),
         restart,
         grace_ms: grace_ms(spec.termination_grace_period_seconds.unwrap_or(DEFAULT_GRACE_SECONDS)),
         deletion: None,
@@ -105,7 +94,10 @@ fn init_spec_view(container: &Container, pod_restart: RestartPolicy) -> Containe
         // An init container restarts only after a failure, never after it has succeeded.
         RestartPolicy::Always | RestartPolicy::OnFailure => RestartPolicy::OnFailure,
     };
-    let kind = if sidecar { Kind::Sidecar } else { Kind::Init };
+    spec_view(container, if sidecar { Kind::Sidecar } else { Kind::Init }, restart)
+}
+
+fn spec_view(container: &Container, kind: Kind, restart: RestartPolicy) -> ContainerSpecView {
     ContainerSpecView {
         name: container.name.clone(),
         kind,
@@ -158,6 +150,8 @@ fn policy(text: &str) -> Option<RestartPolicy> {
 
 #[cfg(test)]
 mod tests {
+    use minipod_proto::v1::PodSpec;
+
     use super::*;
 
     fn container(name: &str, restart_policy: &str) -> Container {

@@ -18,7 +18,7 @@ use crate::manifest::any_container;
 use crate::pod::container::process::signal_name;
 use crate::pod::plan::model::{Ended, Kind, REPLACED};
 use crate::pod::plan::view::{ConditionView, ContainerView, PodView, StateView};
-use crate::pod::record::{PathIds, ProcessSettings};
+use crate::pod::record::{ContainerRecord, ProcessSettings};
 
 /// Maximum length of all termination messages in one pod's status together, in bytes. Each container gets an equal
 /// share.
@@ -26,35 +26,22 @@ const MAX_MESSAGES_BYTES: usize = 12 << 10;
 
 /// Facts for the status that are not in the planner's view.
 #[derive(Debug, Clone, Default)]
-pub struct StatusFacts {
+pub struct StatusFacts<'a> {
     /// The node's address.
     pub host_ip: String,
     /// The pod's address; empty before it has one.
     pub pod_ip: String,
     /// When this node accepted the pod, in milliseconds since the Unix epoch.
     pub start_wall_ms: u64,
-    /// Facts about each container.
-    pub containers: BTreeMap<String, ContainerFacts>,
-}
-
-/// Facts about a container that are not in the planner's view.
-#[derive(Debug, Clone, Default)]
-pub struct ContainerFacts {
-    /// `repository@digest` if the image came from a registry, else the digest of the image's config.
-    pub image_id: String,
-    /// For a helper: the content of its image.
-    pub image: Option<PinnedImage>,
-    /// User, groups and stop signal of its newest run.
-    pub process: Option<Box<ProcessSettings>>,
-    /// The runs that keep the id from an earlier agent.
-    pub path_ids: PathIds,
+    /// The record of each container.
+    pub containers: BTreeMap<&'a str, &'a ContainerRecord>,
 }
 
 /// The status to report. A condition whose status is the same as in `previous` keeps its transition time. The report
 /// has only the conditions that the agent sets. The agent reads the conditions of readiness gates, which others set,
 /// only to decide whether the pod is Ready.
 #[must_use]
-pub fn pod_status(pod: &Pod, view: &PodView, facts: &StatusFacts, previous: &PodStatus, now_wall_ms: u64) -> PodStatus {
+pub fn pod_status(pod: &Pod, view: &PodView, facts: &StatusFacts<'_>, previous: &PodStatus, now_wall_ms: u64) -> PodStatus {
     let stored = pod.status.clone().unwrap_or_default();
     let of = |belongs: fn(Kind) -> bool| {
         view.containers
@@ -111,8 +98,8 @@ fn with_time(status: &PodHelperStatus, previous: &PodStatus, now_wall_ms: u64) -
     PodHelperStatus { unready_since: (!is_excused).then(|| known.unwrap_or(time(now_wall_ms))), ..status.clone() }
 }
 
-fn with_image(mut status: PodHelperStatus, pod: &Pod, facts: &StatusFacts) -> PodHelperStatus {
-    let found = facts.containers.get(&status.run_name).and_then(|facts| facts.image.clone());
+fn with_image(mut status: PodHelperStatus, pod: &Pod, facts: &StatusFacts<'_>) -> PodHelperStatus {
+    let found = facts.containers.get(status.run_name.as_str()).and_then(|record| record.helper_image());
     let container = pod.spec().container(&status.run_name);
     status.image = found.zip(container).map(|(found, it)| PinnedImage { name: it.image.clone(), ..found });
     status
@@ -173,9 +160,9 @@ fn apply_readiness_gates(pod: &Pod, stored: &PodStatus, ready: &ConditionView) -
     ConditionView { kind: ready.kind, status: false, reason: "ReadinessGatesNotReady", message }
 }
 
-fn container_status(pod: &Pod, view: &ContainerView, facts: &StatusFacts) -> ContainerStatus {
-    let container_facts = facts.containers.get(&view.name);
-    let path_ids = container_facts.map(|it| it.path_ids).unwrap_or_default();
+fn container_status(pod: &Pod, view: &ContainerView, facts: &StatusFacts<'_>) -> ContainerStatus {
+    let record = facts.containers.get(view.name.as_str()).copied();
+    let path_ids = record.map(|record| record.path_ids).unwrap_or_default();
     let id = |attempt| format!("{SCHEME}{}", path_ids.form(attempt).id(pod.uid(), &view.name, attempt));
     let state = match &view.state {
         StateView::Waiting { reason, message } => ContainerState {
@@ -196,7 +183,7 @@ fn container_status(pod: &Pod, view: &ContainerView, facts: &StatusFacts) -> Con
     let none = ResourceRequirements::default();
     let is_running = matches!(view.state, StateView::Running { .. });
     let stated = pod.spec().container(&view.name).and_then(|it| it.resources.as_ref().or(is_running.then_some(&none)));
-    let process = container_facts.and_then(|container_facts| container_facts.process.as_deref());
+    let process = record.and_then(|record| record.process.as_deref());
     let ran = view.last.is_some() || !matches!(view.state, StateView::Waiting { .. });
     ContainerStatus {
         name: view.name.clone(),
@@ -205,7 +192,7 @@ fn container_status(pod: &Pod, view: &ContainerView, facts: &StatusFacts) -> Con
         ready: view.ready,
         restart_count: i32::try_from(view.restarts).unwrap_or(i32::MAX),
         image: view.image.clone(),
-        image_id: container_facts.map(|container_facts| container_facts.image_id.clone()).unwrap_or_default(),
+        image_id: record.map(image_id).unwrap_or_default(),
         container_id: if ran { id(view.restarts) } else { String::new() },
         started: Some(view.started),
         allocated_resources: stated.map(|stated| stated.requests.clone()).unwrap_or_default(),
@@ -218,6 +205,11 @@ fn container_status(pod: &Pod, view: &ContainerView, facts: &StatusFacts) -> Con
         user: process.map(user),
         resources: stated.map(|stated| view.applied.map_or_else(|| stated.clone(), |in_force| in_force.within(stated))),
     }
+}
+
+/// `repository@digest` if the image came from a registry, else the digest of the image's config.
+fn image_id(record: &ContainerRecord) -> String {
+    if record.image_pulled_as.is_empty() { record.image_id.clone() } else { record.image_pulled_as.clone() }
 }
 
 /// The user and groups of the container's first process.

@@ -9,7 +9,7 @@ use tonic::{Status, Streaming};
 
 use super::RunningContainer;
 use super::tunnel::Tunnel;
-use crate::pod::shim::{ExecInput, ExecInputs, ExecOutput, ExecProcess, ExecStreams, ShimError};
+use crate::pod::shim::{ExecInput, ExecOutput, ExecProcess, ExecStreams, ShimError};
 
 /// Runs a program in a container.
 pub(super) async fn exec(tunnel: &mut Tunnel, container: &RunningContainer, start: &ExecStart) -> Result<(), Status> {
@@ -44,7 +44,7 @@ pub(super) async fn attach(
 
 /// Passes a process's input and output on, until the process ends or the user is gone.
 async fn forward_streams(tunnel: &mut Tunnel, start_result: Result<ExecProcess, ShimError>) -> Result<(), Status> {
-    let process = match start_result {
+    let mut process = match start_result {
         Ok(process) => process,
         Err(error @ ShimError::Refused { .. }) => {
             let text = crate::report::chain(&error);
@@ -55,11 +55,11 @@ async fn forward_streams(tunnel: &mut Tunnel, start_result: Result<ExecProcess, 
         }
         Err(error) => return Err(Status::unavailable(crate::report::chain(&error))),
     };
-    let (mut outputs, inputs) = process.split();
+    let inputs = process.inputs();
     loop {
         tokio::select! {
             // Cancel safe: output stays in the channel.
-            output = outputs.next() => match output {
+            output = process.next() => match output {
                 Some(ExecOutput::Stdout(data)) => {
                     tunnel.send(exec_frame(exec_frame::Frame::Stdout(data.into()))).await?;
                 }
@@ -102,14 +102,14 @@ fn window(size: TerminalSize) -> Window {
 /// Waits for a free slot in the process's input queue, and then for the user's next input. `None` when the user is
 /// gone.
 async fn next_input<'a>(
-    inputs: &'a ExecInputs,
+    inputs: &'a mpsc::Sender<ExecInput>,
     incoming: &mut Streaming<TunnelFrame>,
 ) -> Option<(mpsc::Permit<'a, ExecInput>, ExecInput)> {
     let permit = match inputs.reserve().await {
-        Some(permit) => permit,
+        Ok(permit) => permit,
         // The process accepts no more input, but it may still have output. So the request continues, and the user's
         // frames are ignored until the user is gone.
-        None => loop {
+        Err(_) => loop {
             incoming.message().await.ok().flatten()?;
         },
     };

@@ -21,7 +21,7 @@ use super::tunnel::{Tunnel, blocking};
 use crate::net::{NetError, Netns, Network};
 use crate::node::kernel_tables::numbers;
 use crate::node::policies::GATEWAY_UID;
-use crate::paths::Paths;
+use crate::paths::{path_text, Paths};
 use crate::pod::record;
 use crate::pod::shim::find::running_supervisors;
 use crate::report::chain;
@@ -85,15 +85,15 @@ impl Found {
             // The name is namespace_name_uid. Neither a namespace nor a name has an underscore.
             if let [namespace, name, uid] = name.split('_').collect::<Vec<_>>()[..] {
                 let pod = self.pod(uid);
-                (pod.key, pod.log_directory) = (format!("{namespace}/{name}"), text(&path));
+                (pod.key, pod.log_directory) = (format!("{namespace}/{name}"), path_text(&path));
             }
         }
         for (uid, path) in directories(&paths.pods_data())? {
-            self.pod(&uid).data_directory = text(&path);
+            self.pod(&uid).data_directory = path_text(&path);
         }
         for (uid, path) in directories(&paths.pods_run())? {
             let pod = self.pod(&uid);
-            pod.run_directory = text(&path);
+            pod.run_directory = path_text(&path);
             if let Some(spec) = record::load_spec(&path) {
                 (pod.key, pod.is_movable) = (spec.key(), node_loss::is_movable(&spec));
             }
@@ -106,7 +106,7 @@ impl Found {
             let parent = resolved(&parent)?;
             for mount in mounts_below(&parent)? {
                 if let Some(uid) = first_below(&parent, &mount) {
-                    self.pod(&uid).mounts.push(text(&mount));
+                    self.pod(&uid).mounts.push(path_text(&mount));
                 }
             }
         }
@@ -192,8 +192,4 @@ fn resolved(path: &Path) -> Result<PathBuf, FileError> {
 /// The first component of `path` below `parent`.
 fn first_below(parent: &Path, path: &Path) -> Option<String> {
     Some(path.strip_prefix(parent).ok()?.iter().next()?.to_string_lossy().into_owned())
-}
-
-fn text(path: &Path) -> String {
-    path.to_string_lossy().into_owned()
 }

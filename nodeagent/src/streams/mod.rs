@@ -22,18 +22,14 @@ use minipod_proto::v1::tunnel_frame::Frame;
 use minipod_proto::v1::{ClaimRemoveRequest, OpenStream, Timeline, TunnelEnd};
 use tonic::{Code, Status};
 
+use crate::pod::host::PodHost;
 use crate::api::cluster::Membership;
 use crate::api::dialer::Dialer;
 use crate::claim_data::ClaimData;
 use crate::manifest::{Uid, any_container};
-use crate::node::network::NodeNetwork;
-use crate::node::sleep::NodeSleep;
 use crate::pages::Pages;
-use crate::paths::Paths;
-use crate::pod::images::Images;
 use crate::pod::shim::Shim;
-use crate::pod::state::{PodState, PodStates};
-use crate::security::Security;
+use crate::pod::state::PodState;
 use crate::volumes::claims;
 use limits::{Kind, party_of};
 use tunnel::{Tunnel, blocking};
@@ -54,30 +50,18 @@ const SHORT_CLOSE_TIMEOUT: Duration = Duration::from_secs(10);
 pub struct Streams {
     /// Limits the number of requests that are served at the same time.
     pub limits: StreamLimits,
-    /// This node's name.
-    pub node: String,
+    /// The parts that the pods' workers use too.
+    pub host: Arc<PodHost>,
     /// Connects to API servers.
     pub dialer: Dialer,
     /// The cluster that the node's pods belong to.
     pub cluster: Arc<Membership>,
-    /// The paths of the agent's files.
-    pub paths: Paths,
-    /// The states of the node's pods.
-    pub pods: Arc<PodStates>,
-    /// The node's images.
-    pub images: Arc<Images>,
-    /// The pods' user ids.
-    pub security: Arc<Security>,
-    /// The pod network.
-    pub network: Arc<NodeNetwork>,
     /// Name of the cgroup that contains all pods.
     pub cgroup_root: String,
     /// Makes the kubelet's pages.
     pub pages: Arc<Pages>,
     /// Moves, saves and restores the data of claims.
     pub claim_data: Arc<ClaimData>,
-    /// Wakes a pod for the requests that need its processes.
-    pub sleep: Arc<NodeSleep>,
 }
 
 /// A container of a pod on this node.
@@ -145,11 +129,12 @@ impl Streams {
 
     /// Handles a request. `uid` is the pod's uid, if the request is about a pod.
     async fn handle(&self, tunnel: &mut Tunnel, uid: &str, request: Option<Request>) -> Result<(), Status> {
-        let _visit = request.as_ref().and_then(visitor).map(|visitor| self.sleep.visit(uid, visitor));
+        let PodHost { paths, states, images, security, network, sleep, .. } = &*self.host;
+        let _visit = request.as_ref().and_then(visitor).map(|visitor| sleep.visit(uid, visitor));
         match request {
             Some(Request::Logs(request)) => {
                 let container = self.find(uid, &request.container).await?;
-                logs::send(tunnel, (&self.paths, &self.pods), &container, &request).await
+                logs::send(tunnel, (paths, states), &container, &request).await
             }
             Some(Request::Exec(start)) => {
                 let container = self.running(uid, &start.container).await?;
@@ -161,7 +146,7 @@ impl Streams {
             }
             Some(Request::Copy(start)) => {
                 let container = self.running(uid, &start.container).await?;
-                let users = Uid::parse(uid).and_then(|uid| self.security.users_of(&uid));
+                let users = Uid::parse(uid).and_then(|uid| security.users_of(&uid));
                 copy::copy(tunnel, &container, users, start).await
             }
             Some(Request::Port(start)) => {
@@ -173,22 +158,22 @@ impl Streams {
                 tunnel.send(Frame::Timeline(Timeline { stages, ..Timeline::default() })).await
             }
             Some(Request::PodUse(_)) => self.send_use(tunnel, uid).await,
-            Some(Request::ImageLoad(start)) => images::load(&self.images, tunnel, start).await,
-            Some(Request::ImageList(_)) => images::list(&self.images, tunnel).await,
-            Some(Request::ImagePrune(request)) => images::prune(&self.images, tunnel, request.all).await,
-            Some(Request::ImageRemove(request)) => images::remove(&self.images, tunnel, request.images).await,
-            Some(Request::ImageSave(request)) => images::save(&self.images, tunnel, request).await,
-            Some(Request::ImagePull(request)) => images::pull(&self.images, tunnel, request).await,
+            Some(Request::ImageLoad(start)) => images::load(images, tunnel, start).await,
+            Some(Request::ImageList(_)) => images::list(images, tunnel).await,
+            Some(Request::ImagePrune(request)) => images::prune(images, tunnel, request.all).await,
+            Some(Request::ImageRemove(request)) => images::remove(images, tunnel, request.images).await,
+            Some(Request::ImageSave(request)) => images::save(images, tunnel, request).await,
+            Some(Request::ImagePull(request)) => images::pull(images, tunnel, request).await,
             Some(Request::ClaimRemove(request)) => self.remove_claim(request).await,
             Some(Request::ClaimDirectories(_)) => self.list_claims(tunnel).await,
-            Some(Request::ClaimWork(work)) => claim_work::serve(tunnel, &self.claim_data, &self.images, &work).await,
+            Some(Request::ClaimWork(work)) => claim_work::serve(tunnel, &self.claim_data, images, &work).await,
             Some(Request::Inspect(_)) => {
-                inspect::send(tunnel, self.paths.clone(), self.cgroup_root.clone(), self.network.now()).await
+                inspect::send(tunnel, paths.clone(), self.cgroup_root.clone(), network.now()).await
             }
-            Some(Request::Measure(request)) => usage::send(tunnel, (&self.pods, &self.cgroup_root), &request).await,
+            Some(Request::Measure(request)) => usage::send(tunnel, (states, &self.cgroup_root), &request).await,
             Some(Request::Page(request)) => pages::send(tunnel, &self.pages, &request).await,
             Some(Request::Accept(_)) => self.accept_cluster(),
-            Some(Request::GatewayQuestion(question)) => pages::ask_gateway(tunnel, self.paths.clone(), question).await,
+            Some(Request::GatewayQuestion(question)) => pages::ask_gateway(tunnel, paths.clone(), question).await,
             None => {
                 Err(Status::unimplemented("this agent does not know the request: is it older than the API server?"))
             }
@@ -198,26 +183,26 @@ impl Streams {
     /// Lets this node join the cluster of the API server that it is connected to.
     fn accept_cluster(&self) -> Result<(), Status> {
         let already_member =
-            || Status::failed_precondition(format!("node {} belongs to this cluster already", self.node));
+            || Status::failed_precondition(format!("node {} belongs to this cluster already", self.host.node.name));
         self.cluster.accept().then_some(()).ok_or_else(already_member)
     }
 
     async fn send_use(&self, tunnel: &mut Tunnel, uid: &str) -> Result<(), Status> {
-        let (sleep, uid) = (Arc::clone(&self.sleep), uid.to_owned());
+        let (sleep, uid) = (Arc::clone(&self.host.sleep), uid.to_owned());
         let found = blocking(move || sleep.use_of(&uid)).await?;
         let found = found.map_err(|error| Status::internal(format!("read the clients of the pod: {error}")))?;
         tunnel.send(Frame::PodUse(found)).await
     }
 
     async fn list_claims(&self, tunnel: &mut Tunnel) -> Result<(), Status> {
-        let dir = self.paths.claims();
+        let dir = self.host.paths.claims();
         let listed = blocking(move || claims::list(&dir)).await?;
         let directories = listed.map_err(|error| Status::internal(crate::report::chain(&error)))?;
         tunnel.send(Frame::ClaimDirectories(directories)).await
     }
 
     async fn remove_claim(&self, request: ClaimRemoveRequest) -> Result<(), Status> {
-        let paths = self.paths.clone();
+        let paths = self.host.paths.clone();
         let removed = blocking(move || claims::remove(&paths, &request)).await?;
         removed.map_err(|error| Status::failed_precondition(crate::report::chain(&error)))
     }
@@ -226,7 +211,7 @@ impl Streams {
     async fn find_pod(&self, uid: &str) -> Result<(Uid, PodState), Status> {
         let gone = || Status::not_found("the pod is not on its node (any more)");
         let uid = Uid::parse(uid).ok_or_else(gone)?;
-        let pod = self.pods.get_when_known(&uid).await.ok_or_else(gone)?;
+        let pod = self.host.states.get_when_known(&uid).await.ok_or_else(gone)?;
         if !pod.is_known {
             return Err(Status::unavailable(
                 "the node's agent has just started, and the pod's supervisor does not answer it",

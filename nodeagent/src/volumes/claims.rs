@@ -259,7 +259,7 @@ pub fn remove(paths: &Paths, request: &ClaimRemoveRequest) -> Result<(), RemoveE
     let file =
         file_name(namespace, name, uid).ok_or_else(|| RemoveError::Name(format!("{namespace}/{name} {uid:?}")))?;
     let dir = paths.claims().join(file);
-    if let Some(pod) = pod_linked_to(paths, |target| target.file_name() == dir.file_name()) {
+    if let Some(pod) = pods_linked_to(paths, |target| target.file_name() == dir.file_name()).pop() {
         return Err(RemoveError::Used(pod));
     }
     discard(&dir)?;
@@ -300,12 +300,7 @@ pub(crate) fn delete_unlinked_disks(
     disks.iter().try_for_each(Disk::delete)
 }
 
-/// The uid of a pod with a volume whose link `leads_there` selects, if there is one.
-pub(super) fn pod_linked_to(paths: &Paths, leads_there: impl Fn(&Path) -> bool) -> Option<String> {
-    pods_linked_to(paths, leads_there).pop()
-}
-
-/// The uids of all such pods.
+/// The uids of the pods with a volume whose link `leads_there` selects.
 pub(crate) fn pods_linked_to(paths: &Paths, leads_there: impl Fn(&Path) -> bool) -> Vec<String> {
     let pods = std::fs::read_dir(paths.pods_data()).into_iter().flatten().flatten();
     let users = pods.filter(|pod| {

@@ -74,8 +74,8 @@ pub fn change_group(pod: &Pod, dir: &Path, paths: &Paths, stop: &AtomicBool) -> 
     let Some(group) = fs_group(pod) else { return Ok(()) };
     let top = dir.metadata().map_err(file_error("look at", dir))?;
     // An inline volume is new after a reboot, although the pod's link is old.
-    let is_in_use = claims::pod_linked_to(paths, |target| target == dir)
-        .is_some_and(|user| user != pod.uid() || top.gid() == group);
+    let user = claims::pods_linked_to(paths, |target| target == dir).pop();
+    let is_in_use = user.is_some_and(|user| user != pod.uid() || top.gid() == group);
     if is_settled(pod, &top, group) || is_in_use {
         return Ok(());
     }

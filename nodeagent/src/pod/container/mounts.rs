@@ -11,7 +11,8 @@ use minipod_proto::v1::{Volume, VolumeMount};
 use super::ConfigError;
 use super::env::Environment;
 use super::expand::expand;
-use super::spec::{Input, SharedMemory, text};
+use super::spec::{Input, SharedMemory};
+use crate::paths::path_text;
 use crate::image::ImageConfig;
 use crate::volumes::projection::is_projection;
 use crate::volumes::{is_in_memory, is_read_only};
@@ -37,7 +38,7 @@ fn kernel(kind: MountKind, target: &str, readonly: bool, noexec: bool) -> Mount 
 fn bind(source: &Path, target: &str, readonly: bool) -> Mount {
     Mount {
         kind: MountKind::Bind.into(),
-        source: text(source),
+        source: path_text(source),
         target: target.to_owned(),
         readonly,
         propagation: Propagation::None.into(),

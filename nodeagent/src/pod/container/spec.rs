@@ -4,7 +4,7 @@
 //! The sandbox is the set of namespaces that the pod's containers share. An idle process, the infra container
 //! (`pause`), keeps them alive. A run is one start of a container, and `attempt` is its number.
 
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 
 use minipod_nodeagent_seccomp::privileges::is_privileged;
 use minipod_podshim::assignment::SHARED_MEMORY;
@@ -19,7 +19,7 @@ use super::memory::oom_score_adj;
 use super::process::{arguments, capabilities, user};
 use crate::image::{ImageConfig, ResolvedUser};
 use crate::manifest::resources::Resources;
-use crate::paths::PodPaths;
+use crate::paths::{path_text, PodPaths};
 use crate::pod_facts::PodFacts;
 use crate::volumes::root_owns;
 
@@ -264,17 +264,13 @@ fn check_ids_in_namespace(users: Option<IdRange>, user: &ResolvedUser) -> Result
     }
 }
 
-pub(super) fn text(path: &Path) -> String {
-    path.to_string_lossy().into_owned()
-}
-
 fn root(input: &Input<'_>, readonly: bool) -> Rootfs {
     let own = input.paths.container(&input.container.name, input.attempt);
     Rootfs {
-        lowers: input.lowers.iter().map(|lower| text(lower)).collect(),
-        upper: text(&own.upper),
-        work: text(&own.work),
-        target: text(&own.root),
+        lowers: input.lowers.iter().map(|lower| path_text(lower)).collect(),
+        upper: path_text(&own.upper),
+        work: path_text(&own.work),
+        target: path_text(&own.root),
         readonly,
         devices: false,
     }
@@ -286,6 +282,8 @@ fn open_files((soft, hard): (u64, u64)) -> Rlimit {
 
 #[cfg(test)]
 pub(super) mod tests {
+    use std::path::Path;
+
     use minipod_proto::v1::{
         EmptyDirVolumeSource, ImageVolumeSource, PodSecurityContext, ResourceRequirements, Volume, VolumeMount,
     };

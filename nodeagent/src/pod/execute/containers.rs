@@ -13,7 +13,6 @@ use minipod_proto::v1::Container;
 
 use super::sandbox::{blame_limit, hostnames, shared_memory};
 use super::{Job, StepError, StepOutput, container, set_mode, shim, threads};
-use crate::api::events::{Severity, container_event};
 use crate::devices::Edits;
 use crate::image::{ImageError, ImageRecord};
 use crate::manifest::key_of;
@@ -139,8 +138,7 @@ pub(super) fn prepare_run(
         spec.pid_of.clone_from(&debug.target_container_name);
     }
     for missing in volumes::missing_parts(&job.pod, &pod_paths, &spec.mounts) {
-        let event = container_event(&job.pod, &job.uid, name, Severity::Warning, ("SubPathMissing", missing));
-        job.host.outbox.event(event);
+        job.warn(name, "SubPathMissing", missing);
     }
     let paths = pod_paths.container(name, attempt);
     make_run_dirs(job, name, attempt)?;
@@ -188,8 +186,7 @@ pub(super) async fn start_container(
     })?;
     for warning in started.warnings {
         let message = format!("Container {name} has not all that it asks for: {warning}");
-        let event = container_event(&job.pod, &job.uid, name, Severity::Warning, ("StartWarning", message));
-        job.host.outbox.event(event);
+        job.warn(name, "StartWarning", message);
     }
     if attempt > 0 {
         forget_old_attempts(&job, name, attempt);

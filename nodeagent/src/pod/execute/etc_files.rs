@@ -6,7 +6,6 @@ use minipod_nodeagent_dns::CLUSTER_DOMAIN;
 
 use super::sandbox::hostnames;
 use super::{Job, StepError, set_mode};
-use crate::api::events::{Severity, pod_event};
 use crate::manifest::key_of;
 use crate::net::files;
 use minipod_fs::file_error;
@@ -67,8 +66,7 @@ fn resolv_conf(job: &Job) -> String {
         options: &options,
     });
     for warning in resolv.warnings.into_iter().chain(unreadable) {
-        let event = pod_event(&job.pod, &job.uid, Severity::Warning, "DNSConfigForming", warning);
-        job.host.outbox.event(event);
+        job.warn("", "DNSConfigForming", warning);
     }
     resolv.text
 }

@@ -10,7 +10,6 @@ use minipod_proto::Resource;
 use minipod_proto::v1::{Container, PodVolumeName, Volume};
 
 use super::{Job, StepError, blocking, container, unless_given_up};
-use crate::api::events::{Severity, pod_event};
 use crate::manifest::key_of;
 use crate::report::chain;
 use crate::volumes::claims::replace_link;
@@ -91,7 +90,7 @@ fn make_ready(job: &Job, volume: &str, mounted: Mounted, stop: &AtomicBool) -> R
     let takes_group = matches!(mounted, Mounted::Directory { takes_group: true, .. });
     let path = external::place(&job.pod, volume, mounted, &job.host.facts(&job.pod))?;
     if takes_group && let Err(error) = external::change_group(&job.pod, &path, &job.host.paths, stop) {
-        warn(job, "FailedFSGroup", format!("files of volume {volume:?} keep their group: {}", chain(&error)));
+        job.warn("", "FailedFSGroup", format!("files of volume {volume:?} keep their group: {}", chain(&error)));
     }
     Ok(path)
 }
@@ -117,10 +116,6 @@ async fn warn_if_slow<T>(job: &Job, reason: &str, message: String, work: impl Fu
     if let Ok(result) = tokio::time::timeout(SLOW, &mut work).await {
         return result;
     }
-    warn(job, reason, message);
+    job.warn("", reason, message);
     work.await
-}
-
-fn warn(job: &Job, reason: &str, message: String) {
-    job.host.outbox.event(pod_event(&job.pod, &job.uid, Severity::Warning, reason, message));
 }

@@ -11,7 +11,6 @@ use super::containers::prepare_run;
 use super::image::{ImageOrigin, obtain_image};
 use super::sandbox::{netns_of, port_mappings};
 use super::{Job, StepError, StepOutput, blocking, container, prepare_volumes, set_mode, shim, unless_given_up};
-use crate::api::events::{Severity, container_event};
 use crate::image::{ImageRecord, Reference};
 use crate::node::gateway::check_host_port;
 use crate::pod::plan::model::Run;
@@ -134,8 +133,7 @@ pub(super) async fn prepare_network(job: &Job, helper: &PodHelper) -> Result<(),
         if let Err(error) = written {
             let message =
                 format!("Container {name} may lose connections as it takes over: {MIGRATE_REQUESTS}: {error}");
-            let event = container_event(&job.pod, &job.uid, &name, Severity::Warning, ("StartWarning", message));
-            job.host.outbox.event(event);
+            job.warn(&name, "StartWarning", message);
         }
         forward_ports(&job)?.map_or(Ok(()), |refusal| Err(StepError::NodeNetwork(refusal)))
     };

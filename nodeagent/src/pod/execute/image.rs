@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 use minipod_proto::references::Reference as Source;
 
 use super::{Job, StepError, StepOutput, container};
-use crate::api::events::{Severity, pod_event, pull_progress};
+use crate::api::events::pull_progress;
 use crate::clock::boot_ms;
 use crate::image::pull::Progress;
 use crate::image::{Digest, ImageRecord, Keyring, Reference, secrets};
@@ -77,8 +77,7 @@ pub(super) async fn obtain_image(
         }
     }
     for problem in problems {
-        let reason = "FailedToRetrieveImagePullSecret";
-        job.host.outbox.event(pod_event(&job.pod, &job.uid, Severity::Warning, reason, problem));
+        job.warn("", "FailedToRetrieveImagePullSecret", problem);
     }
     if let Some(found) = find_image(&job.host.images, image, policy, &keys).await? {
         return Ok(found);

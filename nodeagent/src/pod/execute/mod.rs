@@ -128,6 +128,11 @@ impl Job {
         let event = container_event(&self.pod, &self.uid, container, Severity::Normal, (reason, message));
         self.host.outbox.event(event);
     }
+
+    /// As [`Self::add_event`], for a warning.
+    fn warn(&self, container: &str, reason: &str, message: String) {
+        self.host.outbox.event(container_event(&self.pod, &self.uid, container, Severity::Warning, (reason, message)));
+    }
 }
 
 /// Performs a step.

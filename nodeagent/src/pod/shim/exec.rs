@@ -58,23 +58,11 @@ pub enum ExecInput {
 /// A process in a container. If exec has started the process, dropping this kills it.
 #[derive(Debug)]
 pub struct ExecProcess {
-    outputs: ExecOutputs,
-    inputs: ExecInputs,
-}
-
-/// The output of a process. If exec has started the process, dropping this kills it.
-#[derive(Debug)]
-pub struct ExecOutputs {
     frames: Frames<OwnedReadHalf>,
     /// Dropping this sender stops the task that writes input, even while that task waits because the process does not
     /// read.
     _reader: oneshot::Sender<()>,
-}
-
-/// A handle that sends input to a process.
-#[derive(Debug, Clone)]
-pub struct ExecInputs {
-    sender: mpsc::Sender<ExecInput>,
+    inputs: mpsc::Sender<ExecInput>,
 }
 
 impl ExecProcess {
@@ -89,10 +77,10 @@ impl ExecProcess {
         let answer = frames.next().await?.and_then(|response| response.kind);
         match answer {
             Some(ResponseKind::ExecOutput(protocol::ExecOutput { output: Some(Output::Started(_)) })) => {
-                let (sender, receiver) = mpsc::channel(INPUT_QUEUE);
+                let (inputs, receiver) = mpsc::channel(INPUT_QUEUE);
                 let (reader, reader_gone) = oneshot::channel();
                 tokio::spawn(write_inputs(writer, receiver, reader_gone));
-                Ok(Self { outputs: ExecOutputs { frames, _reader: reader }, inputs: ExecInputs { sender } })
+                Ok(Self { frames, _reader: reader, inputs })
             }
             Some(ResponseKind::Refused(refused)) => Err(ShimError::Refused(refused)),
             Some(_) => Err(ShimError::Unexpected { operation: "exec" }),
@@ -100,25 +88,18 @@ impl ExecProcess {
         }
     }
 
-    /// The next output. `None` when the supervisor has ended. Cancel safe.
-    pub async fn next(&mut self) -> Option<ExecOutput> {
-        self.outputs.next().await
-    }
-
     /// Sends input. Waits while the process does not read. A task that also reads the output must not wait here, and
-    /// uses [`ExecInputs::reserve`] instead.
+    /// reserves room in [`Self::inputs`] instead.
     pub async fn send(&mut self, input: ExecInput) {
-        self.inputs.send(input).await;
+        let _ = self.inputs.send(input).await;
     }
 
-    /// Separates the output from the input.
+    /// The queue for the input. It closes when the process takes no more.
     #[must_use]
-    pub fn split(self) -> (ExecOutputs, ExecInputs) {
-        (self.outputs, self.inputs)
+    pub fn inputs(&self) -> mpsc::Sender<ExecInput> {
+        self.inputs.clone()
     }
-}
 
-impl ExecOutputs {
     /// The next output. `None` when the supervisor has ended. Cancel safe.
     pub async fn next(&mut self) -> Option<ExecOutput> {
         loop {
@@ -135,18 +116,6 @@ impl ExecOutputs {
                 Output::Started(_) => {}
             }
         }
-    }
-}
-
-impl ExecInputs {
-    /// Sends input. Waits while the process does not read. Does nothing if the process is gone.
-    pub async fn send(&self, input: ExecInput) {
-        let _ = self.sender.send(input).await;
-    }
-
-    /// Waits until the input queue has a free slot, and reserves it. `None` when the process is gone. Cancel safe.
-    pub async fn reserve(&self) -> Option<mpsc::Permit<'_, ExecInput>> {
-        self.sender.reserve().await.ok()
     }
 }
 

@@ -23,9 +23,10 @@ mod supervisors;
 use std::fmt;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicU32, AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
+use minipod_component_base::lock;
 use minipod_podshim::cleanup::{self, Presence};
 use minipod_podshim::program::Program;
 use minipod_podshim::protocol::{self, ContainerSpec, Empty, Kill, RequestKind, ResponseKind, SandboxSpec};
@@ -39,7 +40,7 @@ use crate::paths::PodPaths;
 use messages::{end_of, event_of, state_of};
 
 pub use error::ShimError;
-pub use exec::{ExecInput, ExecInputs, ExecOutput, ExecOutputs, ExecProcess, ExecStreams};
+pub use exec::{ExecInput, ExecOutput, ExecProcess, ExecStreams};
 pub use messages::{Process, ShimEvent, ShimEventKind, ShimState};
 pub use spare::Spare;
 pub use supervisors::Supervisors;
@@ -150,7 +151,7 @@ impl Shim {
             Ok(connected) => connected,
             Err(error) => return Err(spawn::reason_of_end(launch, log_offset, error).await),
         };
-        *shim.network() = network;
+        *lock(&shim.0.network) = network;
         Ok((shim, events))
     }
 
@@ -203,15 +204,11 @@ impl Shim {
         Ok((shim, state, events))
     }
 
-    fn network(&self) -> MutexGuard<'_, Option<Netns>> {
-        self.0.network.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     /// Takes the network namespace that is ready for the first sandbox. Only a supervisor that was the spare has one.
     /// The sandbox does not use it if the pod uses the node's network or has its own user namespace.
     #[must_use]
     pub fn take_network(&self) -> Option<Netns> {
-        self.network().take()
+        lock(&self.0.network).take()
     }
 
     /// A number that is unique to this connection within the agent's process.
@@ -268,15 +265,9 @@ impl Shim {
     /// # Errors
     /// See [`ShimError`].
     pub async fn create_sandbox(&self, spec: SandboxSpec) -> Result<protocol::SandboxStarted, ShimError> {
-        if spec.users.is_some() {
-            self.require_level(USERS_SINCE, "hostUsers: false")?;
-        }
-        if spec.has_deadline {
-            self.require_level(DEADLINE_SINCE, minipod_proto::node_loss::ANNOTATION)?;
-        }
-        if !spec.shared_memory.is_empty() {
-            self.require_level(SHARED_MEMORY_SINCE, "the pod's /dev/shm")?;
-        }
+        self.require_level_if(spec.users.is_some(), USERS_SINCE, "hostUsers: false")?;
+        self.require_level_if(spec.has_deadline, DEADLINE_SINCE, minipod_proto::node_loss::ANNOTATION)?;
+        self.require_level_if(!spec.shared_memory.is_empty(), SHARED_MEMORY_SINCE, "the pod's /dev/shm")?;
         match self.request("create the sandbox", RequestKind::CreateSandbox(spec), ANSWER_TIMEOUT).await? {
             ResponseKind::SandboxStarted(started) => Ok(started),
             _ => Err(ShimError::Unexpected { operation: "create sandbox" }),
@@ -289,24 +280,13 @@ impl Shim {
     /// # Errors
     /// See [`ShimError::is_containers_fault`].
     pub async fn start(&self, spec: ContainerSpec) -> Result<protocol::Started, ShimError> {
-        if spec.mounts.iter().any(|mount| !mount.sub_path.is_empty()) {
-            self.require_level(SUB_PATH_SINCE, "volumeMounts.subPath")?;
-        }
-        for (is_used, field) in [
-            (spec.terminal.is_some(), "tty"),
-            (spec.stdin_once, "stdinOnce"),
-            (!spec.pid_of.is_empty(), "targetContainerName"),
-        ] {
-            if is_used {
-                self.require_level(ATTACH_SINCE, field)?;
-            }
-        }
-        if !spec.devices.is_empty() || !spec.hooks.is_empty() {
-            self.require_level(DEVICES_SINCE, "devices")?;
-        }
-        if !spec.apparmor_profile.is_empty() {
-            self.require_level(APPARMOR_SINCE, "AppArmor profiles")?;
-        }
+        let has_sub_path = spec.mounts.iter().any(|mount| !mount.sub_path.is_empty());
+        self.require_level_if(has_sub_path, SUB_PATH_SINCE, "volumeMounts.subPath")?;
+        self.require_level_if(spec.terminal.is_some(), ATTACH_SINCE, "tty")?;
+        self.require_level_if(spec.stdin_once, ATTACH_SINCE, "stdinOnce")?;
+        self.require_level_if(!spec.pid_of.is_empty(), ATTACH_SINCE, "targetContainerName")?;
+        self.require_level_if(!spec.devices.is_empty() || !spec.hooks.is_empty(), DEVICES_SINCE, "devices")?;
+        self.require_level_if(!spec.apparmor_profile.is_empty(), APPARMOR_SINCE, "AppArmor profiles")?;
         match self.request("start the container", RequestKind::Start(Box::new(spec)), ANSWER_TIMEOUT).await? {
             ResponseKind::Started(started) => Ok(started),
             _ => Err(ShimError::Unexpected { operation: "start" }),
@@ -364,6 +344,10 @@ impl Shim {
         if level < since { Err(ShimError::TooOld { field }) } else { Ok(()) }
     }
 
+    fn require_level_if(&self, is_used: bool, since: u32, field: &'static str) -> Result<(), ShimError> {
+        if is_used { self.require_level(since, field) } else { Ok(()) }
+    }
+
     /// Whether the supervisor supports AppArmor profiles.
     #[must_use]
     pub fn knows_apparmor(&self) -> bool {
@@ -383,9 +367,7 @@ impl Shim {
         streams: ExecStreams,
     ) -> Result<ExecProcess, ShimError> {
         let ExecStreams { stdin, terminal } = streams;
-        if terminal.is_some() {
-            self.require_level(TERMINALS_SINCE, "terminals")?;
-        }
+        self.require_level_if(terminal.is_some(), TERMINALS_SINCE, "terminals")?;
         let (name, argv) = (name.to_owned(), argv.to_vec());
         self.begin_exec(protocol::Exec { name, attempt, argv, stdin, terminal, ..protocol::Exec::default() }).await
     }

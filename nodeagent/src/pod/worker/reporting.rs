@@ -18,8 +18,7 @@ use crate::manifest::key_of;
 use crate::pod::plan::model::Step;
 use crate::pod::plan::view::Phase;
 use crate::pod::plan::{Plan, sandbox_restart};
-use crate::pod::record::ContainerRecord;
-use crate::pod::status::{ContainerFacts, StatusFacts, pod_status};
+use crate::pod::status::{StatusFacts, pod_status};
 
 /// How long the worker delays a report of changes that nobody waits for, so that one report covers several changes.
 const MINOR_REPORT_DELAY_MS: u64 = 50;
@@ -154,7 +153,7 @@ impl Worker {
             host_ip: self.host.node.ip().to_string(),
             pod_ip: self.address(),
             start_wall_ms: self.record.start_wall_ms,
-            containers: self.record.containers.iter().map(|(name, of)| (name.clone(), container_facts(of))).collect(),
+            containers: self.record.containers.iter().map(|(name, record)| (name.as_str(), &**record)).collect(),
         };
         let empty = PodStatus::default();
         let previous = self.reports.last.as_ref().or(self.pod.status.as_ref()).unwrap_or(&empty);
@@ -195,17 +194,6 @@ impl Worker {
 
     pub(super) fn container_event(&self, name: &str, severity: Severity, reason: &str, message: String) {
         self.host.outbox.event(container_event(&self.pod, &self.uid, name, severity, (reason, message)));
-    }
-}
-
-fn container_facts(container: &ContainerRecord) -> ContainerFacts {
-    let ContainerRecord { image_id, image_pulled_as, process, .. } = container;
-    let image = if image_pulled_as.is_empty() { image_id } else { image_pulled_as };
-    ContainerFacts {
-        image_id: image.clone(),
-        image: container.helper_image(),
-        process: process.clone(),
-        path_ids: container.path_ids,
     }
 }
 
