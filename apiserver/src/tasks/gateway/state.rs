@@ -10,7 +10,7 @@ use std::{
 };
 
 use minipod_api_types::SharedObject;
-use minipod_apiserver_cache::{Cache, States, entry::CachedObject};
+use minipod_apiserver_cache::{Cache, Locked, States, entry::CachedObject};
 use minipod_apiserver_certificates::machine_roots;
 use minipod_apiserver_ingress::{
     endpoints::Network,
@@ -80,7 +80,9 @@ pub(super) struct GatewayState {
     record_mistakes: Mistakes,
     /// Whether `nodes` and `network` follow the cache. They are empty without Ingresses and Gateways.
     pub is_active: bool,
-    /// Whether the routes need a Secret that this server cannot decrypt.
+    /// The Secrets that this server could not decrypt when the builder last forgot all objects.
+    locked: Locked,
+    /// Whether the routes need one of them.
     is_locked: bool,
     nodes: Nodes,
     network: Network,
@@ -118,6 +120,7 @@ impl GatewayState {
             self.stale.settings = true;
         }
         if changes.is_none() {
+            self.locked = cache.locked();
             // The records come first. With older Ingresses, a plan would end the record of a new one.
             self.set_records(chain, cache.get(Kind::ConfigMap, &format!("{NAMESPACE}/{HOSTS}")).as_deref());
             self.set_settings(chain, cache.get(Kind::ConfigMap, &format!("{NAMESPACE}/{SETTINGS}")).as_deref());
@@ -269,7 +272,8 @@ impl GatewayState {
         self.certificates_due =
             self.certificates_due.into_iter().chain(next_s.map(|next_s| due_at(next_s, now_s))).min();
         // A server that has just joined lacks the key for Secrets. Its agents keep their last table meanwhile.
-        if !self.needs_locked_secret(cache) {
+        // If the key has come or gone during this round, the builder may lack Secrets, and a new list follows.
+        if cache.check_locked(&self.locked).is_ok() && !self.needs_locked_secret() {
             backends::refresh(&mut self.builder, cache, &self.network).await;
             self.publish(chain, outputs);
         }
@@ -311,8 +315,8 @@ impl GatewayState {
         Some(waited)
     }
 
-    fn needs_locked_secret(&mut self, cache: &Cache) -> bool {
-        let locked = cache.locked();
+    fn needs_locked_secret(&mut self) -> bool {
+        let locked = &self.locked;
         let needed = if locked.is_empty() { None } else { self.builder.secrets().find(|key| locked.contains(key)) };
         if let Some(secret) = needed.filter(|_| !self.is_locked) {
             tracing::warn!(secret, "this server sends no routes to gateways until it can decrypt their Secrets");
