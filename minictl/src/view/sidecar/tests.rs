@@ -187,7 +187,7 @@ Status:            Progressing
 Message:           the state
 Revision:          5
 Selected pods:     9
-UpdateProgress:          3 of 9 pods updated, 8 ready
+Progress:          3 of 9 pods updated, 8 ready
 Revisions:
   REVISION   STATUS        IMAGE    AGE   CHANGE-CAUSE
   1          Released      tail:1   50s   first
