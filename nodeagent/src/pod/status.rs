@@ -41,7 +41,13 @@ pub struct StatusFacts<'a> {
 /// has only the conditions that the agent sets. The agent reads the conditions of readiness gates, which others set,
 /// only to decide whether the pod is Ready.
 #[must_use]
-pub fn pod_status(pod: &Pod, view: &PodView, facts: &StatusFacts<'_>, previous: &PodStatus, now_wall_ms: u64) -> PodStatus {
+pub fn pod_status(
+    pod: &Pod,
+    view: &PodView,
+    facts: &StatusFacts<'_>,
+    previous: &PodStatus,
+    now_wall_ms: u64,
+) -> PodStatus {
     let stored = pod.status.clone().unwrap_or_default();
     let of = |belongs: fn(Kind) -> bool| {
         view.containers

@@ -21,7 +21,7 @@ use super::tunnel::{Tunnel, blocking};
 use crate::net::{NetError, Netns, Network};
 use crate::node::kernel_tables::numbers;
 use crate::node::policies::GATEWAY_UID;
-use crate::paths::{path_text, Paths};
+use crate::paths::{Paths, path_text};
 use crate::pod::record;
 use crate::pod::shim::find::running_supervisors;
 use crate::report::chain;

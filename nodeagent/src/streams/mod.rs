@@ -22,12 +22,12 @@ use minipod_proto::v1::tunnel_frame::Frame;
 use minipod_proto::v1::{ClaimRemoveRequest, OpenStream, Timeline, TunnelEnd};
 use tonic::{Code, Status};
 
-use crate::pod::host::PodHost;
 use crate::api::cluster::Membership;
 use crate::api::dialer::Dialer;
 use crate::claim_data::ClaimData;
 use crate::manifest::{Uid, any_container};
 use crate::pages::Pages;
+use crate::pod::host::PodHost;
 use crate::pod::shim::Shim;
 use crate::pod::state::PodState;
 use crate::volumes::claims;

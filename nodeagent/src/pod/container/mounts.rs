@@ -12,8 +12,8 @@ use super::ConfigError;
 use super::env::Environment;
 use super::expand::expand;
 use super::spec::{Input, SharedMemory};
-use crate::paths::path_text;
 use crate::image::ImageConfig;
+use crate::paths::path_text;
 use crate::volumes::projection::is_projection;
 use crate::volumes::{is_in_memory, is_read_only};
 

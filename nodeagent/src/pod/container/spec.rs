@@ -19,7 +19,7 @@ use super::memory::oom_score_adj;
 use super::process::{arguments, capabilities, user};
 use crate::image::{ImageConfig, ResolvedUser};
 use crate::manifest::resources::Resources;
-use crate::paths::{path_text, PodPaths};
+use crate::paths::{PodPaths, path_text};
 use crate::pod_facts::PodFacts;
 use crate::volumes::root_owns;
 
