@@ -65,7 +65,9 @@ pub fn hostnames(input: &HostnameInput<'_>) -> Result<Hostnames, String> {
     let hostname = match input.hostname {
         // A pod's name may be longer than a host name and may have dots. The truncated name must not end in a hyphen or
         // a dot.
-        "" => input.pod_name[..input.pod_name.floor_char_boundary(MAX_LABEL_BYTES)].trim_end_matches(['-', '.']).to_owned(),
+        "" => input.pod_name[..input.pod_name.floor_char_boundary(MAX_LABEL_BYTES)]
+            .trim_end_matches(['-', '.'])
+            .to_owned(),
         explicit => explicit.to_owned(),
     };
     let domain = match input.subdomain {

@@ -214,7 +214,8 @@ impl Entry {
         let new_enough = |version: &String| {
             let parts = version.split_once('.');
             let numbers = parts.and_then(|(major, minor)| Some((major.parse().ok()?, minor.parse().ok()?)));
-            let min_version: (u32, u32) = numbers.ok_or_else(|| invalid("minKernel", version, "major.minor such as 4.8"))?;
+            let min_version: (u32, u32) =
+                numbers.ok_or_else(|| invalid("minKernel", version, "major.minor such as 4.8"))?;
             Ok::<bool, ProfileError>(facts.kernel >= min_version)
         };
         let (includes, excludes) = (&self.includes, &self.excludes);
