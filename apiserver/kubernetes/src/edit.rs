@@ -20,7 +20,12 @@ use minipod_proto::{
 };
 use serde_json::{Value as Json, json};
 
-use crate::{Request, decoding::{Decoding, bad_request}, options, scope::RequestScope};
+use crate::{
+    Request,
+    decoding::{Decoding, bad_request},
+    options,
+    scope::RequestScope,
+};
 
 const MERGE: &str = "application/merge-patch+json";
 const STRATEGIC: &str = "application/strategic-merge-patch+json";

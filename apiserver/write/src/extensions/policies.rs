@@ -13,7 +13,7 @@ use minipod_identity::{User, rbac, user};
 use minipod_proto::{Kind, v1::Object};
 use serde_json::Value as Json;
 
-use super::{Extensions, is_exempt, Payload, review::forbidden, run_blocking, webhook_rules::wanted_resource};
+use super::{Extensions, Payload, is_exempt, review::forbidden, run_blocking, webhook_rules::wanted_resource};
 use crate::{
     request::WriteRequest,
     resource::{ApiResource, CustomVersion},
