@@ -146,8 +146,8 @@ async fn the_steps_of_a_write_share_one_parse() {
     let secure = Secure::with_config(|config| config.has_controllers = false).await;
     let admin = User::with_role(&secure, "cluster-admin", "").await;
     // A creation has one parse for the steps, and one for the answer. A patch has one more for its base, and one for
-    // the steps' stored object.
-    let plain = [("Deployment", 2, 4), ("Service", 2, 4), ("Ingress", 2, 4), ("PersistentVolume", 2, 4)];
+    // the steps' stored object. The read of a stored Service or Ingress has a further one, for the cache's indexes.
+    let plain = [("Deployment", 2, 4), ("Service", 2, 5), ("Ingress", 2, 5), ("PersistentVolume", 2, 4)];
     assert_eq!(parses_by_kind(&secure, &admin, "a").await, plain);
 
     let reviews = Reviews::default();
@@ -169,7 +169,7 @@ async fn the_steps_of_a_write_share_one_parse() {
     let used = hard.replace('9', "0");
     quota["status"] = yaml(&format!("{{hard: {hard}, used: {used}}}"));
     expect(&admin, "PUT /api/v1/namespaces/default/resourcequotas/a/status".to_owned(), quota, 200).await;
-    let charged = [("Deployment", 3, 5), ("Service", 3, 5), ("Ingress", 3, 5), ("PersistentVolume", 2, 4)];
+    let charged = [("Deployment", 3, 5), ("Service", 3, 6), ("Ingress", 3, 6), ("PersistentVolume", 2, 4)];
     assert_eq!(parses_by_kind(&secure, &admin, "c").await, charged, "want one parse more, of the quota itself");
 }
 
