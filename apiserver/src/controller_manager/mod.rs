@@ -109,8 +109,8 @@ impl Controllers {
         let follow_settings = async {
             loop {
                 let known = settings.until(|_| true).await;
-                let changed =
-                    settings.until(|now| now.has_controllers != known.has_controllers || now.services != known.services);
+                let changed = settings
+                    .until(|now| now.has_controllers != known.has_controllers || now.services != known.services);
                 // The controllers may end at any moment, as they do when their process is killed.
                 tokio::select! {
                     () = self.work(known.has_controllers) => {}

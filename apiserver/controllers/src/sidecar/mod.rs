@@ -40,8 +40,7 @@ use self::{
 };
 pub use self::{member::Setbacks, memory::ReleaseMemory, templates::Tried};
 use crate::{
-    ControllerPlan, ControllerTask, ObjectRef, PlanContext, PlannedWrite, SharedObject,
-    owner::StoredDocument,
+    ControllerPlan, ControllerTask, ObjectRef, PlanContext, PlannedWrite, SharedObject, owner::StoredDocument,
 };
 
 /// Pause between two looks at the workloads while no pod has proved a revision. Their changes trigger no plan.
