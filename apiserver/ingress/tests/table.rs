@@ -141,7 +141,6 @@ impl Follower {
         let key = format!("{}/i{number}", pick(rng, &NAMESPACES));
         // Most changes keep the age, as an update does.
         let created_s = if rng.u8(0..8) == 0 { rng.i64(0..5) } else { number };
-        let ranges = ["192.0.2.1"; 4_000].join(",");
         let usual: [Pairs<'_>; 10] = [
             &[],
             &[],
@@ -156,16 +155,32 @@ impl Follower {
         ];
         let mut annotations = pick(rng, &usual).to_vec();
         annotations.push((ENFORCED, "true"));
-        let mut content = random_spec(rng);
-        if rng.u8(0..6) == 0 {
-            // Two of these fill a namespace. The unknown guard keeps their rows small.
-            annotations.extend([("allowlist-source-range", &*ranges), ("enable-modsecurity", "true")]);
-            let hosts = [(); 3].map(|()| pick(rng, &HOSTS[..8]));
-            let rules: Vec<String> = (0..90).map(|path| format!("{}/p{path} Exact one", hosts[path % 3])).collect();
-            content = spec(&rules.iter().map(String::as_str).collect::<Vec<_>>());
+        let (content, is_large) = (random_spec(rng), rng.u8(0..8) == 0);
+        let (exists, shared_host) = (rng.u8(0..3) > 0, pick(rng, &HOSTS[..8]));
+        let read = || match is_large {
+            true => large_ingress(&key, shared_host, created_s),
+            false => read_ingress(&key, &annotations, &content, created_s),
+        };
+        self.set(&key, || exists.then(read), rng.u8(0..10) == 0);
+    }
+
+    /// Adds the rarer relations between Ingresses, so that the random changes meet them in a short run.
+    fn add_rare_ingresses(&mut self) {
+        let plain = (ENFORCED, "true");
+        for (key, rule, annotation) in [
+            ("a/i0", "h1.x/ Prefix one", plain),
+            ("a/i1", "h1.x/a Prefix one", plain),
+            ("a/i2", "h2.x/ Prefix one", plain),
+            ("a/i3", "h2.x/a Prefix one", ("server-snippet", "deny all;")),
+            ("b/i0", "h1.x/ Prefix one", plain),
+            ("b/i1", "*.x/ Prefix one", plain),
+            ("edge/i0", "h6.y/ Prefix one", ("canary", "true")),
+        ] {
+            self.set(key, || Some(read_ingress(key, &[plain, annotation], &spec(&[rule]), 0)), key == "a/i1");
         }
-        let exists = rng.u8(0..3) > 0;
-        self.set(&key, || exists.then(|| read_ingress(&key, &annotations, &content, created_s)), rng.u8(0..10) == 0);
+        for (key, host) in [("b/i2", "h3.x"), ("b/i3", "h4.x")] {
+            self.set(key, || Some(large_ingress(key, host, 1)), false);
+        }
     }
 
     fn change_object(&mut self, rng: &mut Rng, pairs: &[(String, String)]) {
@@ -267,6 +282,15 @@ fn put<T>(rng: &mut Rng, map: &mut BTreeMap<String, T>, key: &str, value: T) {
     map.extend((rng.u8(0..4) > 0).then(|| (key.to_owned(), value)));
 }
 
+/// Two of these fill a namespace. It has three hosts of its own, and an unknown guard that keeps their rows small.
+fn large_ingress(key: &str, shared_host: &str, created_s: i64) -> Ingress {
+    let ranges = ["192.0.2.1"; 4_000].join(",");
+    let annotations = [(ENFORCED, "true"), ("allowlist-source-range", &*ranges), ("enable-modsecurity", "true")];
+    let own = (0..81).map(|path| format!("{}-{}.z/p{path} Exact one", key.replace('/', "-"), path % 3));
+    let rules: Vec<String> = own.chain([format!("{shared_host}/large Exact one")]).collect();
+    read_ingress(key, &annotations, &spec(&rules.iter().map(String::as_str).collect::<Vec<_>>()), created_s)
+}
+
 fn random_spec(rng: &mut Rng) -> Json {
     let rule = |rng: &mut Rng| {
         let (host, path) = (pick(rng, &HOSTS), pick(rng, &["/", "/a", "/oauth2"]));
@@ -290,7 +314,7 @@ fn the_table_equals_one_decision_for_all_after_each_random_change() {
         (made.cert.pem(), made.signing_key.serialize_pem())
     });
     let mut reasons = BTreeSet::new();
-    for seed in 0..40 {
+    for seed in 0..6 {
         let mut rng = Rng::with_seed(seed);
         let mut follower = Follower::default();
         if seed % 2 == 0 {
@@ -298,8 +322,12 @@ fn the_table_equals_one_decision_for_all_after_each_random_change() {
             follower.world.settings = map(&[("shared-gateways", "edge/main")]);
         }
         follower.builder.note_all_objects();
-        for step in 0..80 {
-            for _ in 0..pick(&mut rng, &[1, 1, 1, 3]) {
+        if seed >= 2 {
+            follower.add_rare_ingresses();
+        }
+        for step in 0..45 {
+            let changes = if step == 0 { 0 } else { pick(&mut rng, &[1, 1, 1, 3]) };
+            for _ in 0..changes {
                 match rng.u8(0..10) {
                     0..5 => follower.change_ingress(&mut rng),
                     5..7 => follower.change_object(&mut rng, &pairs),
