@@ -416,6 +416,12 @@ async fn a_write_warns_of_all_that_will_not_be_served() {
         let warnings = add(server, object).await;
         assert!(warnings.contains(part), "{warnings}");
     }
+    // The first Ingress of the other namespace is refused, and a later one has a host.
+    remove(server, "Ingress", "b/pattern").await;
+    add(server, ingress("b/under", "under.example")).await;
+    agent.until("the later site has come", |table| table.site("under.example").is_some()).await;
+    let warnings = add(server, ingress("a/wild", "*.a.example")).await;
+    assert!(warnings.contains("other namespaces have routes too"), "{warnings}");
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -40,7 +40,8 @@ pub fn admit(cache: &Cache, new: &mut ObjectDraft, is_dry_run: bool) {
     }
 }
 
-/// The other Ingresses of the same hosts. For a wildcard also one of another namespace, which makes a gift necessary.
+/// The other Ingresses of the same hosts. For a wildcard also some of other namespaces: each of these that has a host
+/// makes a gift necessary.
 fn neighbours(cache: &Cache, classes: &Classes, written: &Ingress, namespace: &str) -> Vec<Ingress> {
     let of_hosts = written.named_hosts().take(NEIGHBOURS).flat_map(|host| cache.ingresses_with_host(host));
     let others: BTreeMap<_, _> =
@@ -48,10 +49,8 @@ fn neighbours(cache: &Cache, classes: &Classes, written: &Ingress, namespace: &s
     let mut found: Vec<Ingress> = others.values().filter_map(|entry| served(entry, classes)).take(NEIGHBOURS).collect();
     if written.named_hosts().any(|host| host.is_empty() || host.starts_with('*')) {
         let all = cache.all(Kind::Ingress);
-        let mut strangers = all.iter().filter(|entry| entry.namespace() != namespace);
-        let stranger = strangers.find_map(|entry| served(entry, classes));
-        let is_new = stranger.as_ref().is_some_and(|stranger| found.iter().all(|other| other.key != stranger.key));
-        found.extend(stranger.filter(|_| is_new));
+        let strangers = all.iter().filter(|entry| entry.namespace() != namespace && !others.contains_key(&entry.key));
+        found.extend(strangers.filter_map(|entry| served(entry, classes)).take(NEIGHBOURS));
     }
     found
 }
