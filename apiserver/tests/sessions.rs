@@ -340,7 +340,7 @@ async fn a_policy_comes_before_its_pod_in_the_form_that_the_agent_reads() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn the_reserved_addresses_follow_a_range_that_another_server_has_changed() {
+async fn the_service_kubernetes_comes_back_and_follows_a_range_that_another_server_has_changed() {
     let cluster = Cluster::start().await;
     let server = &cluster.server;
     let until_reserved = async |range: &str, api_address: &str| {
@@ -366,6 +366,9 @@ async fn the_reserved_addresses_follow_a_range_that_another_server_has_changed()
             }
         }
     };
+    until_reserved("10.43.0.0/16", "10.43.0.1").await;
+    let deletion = crate::support::delete("Service", "default", "kubernetes");
+    server.objects().await.delete(deletion).await.expect("the Service is deleted");
     until_reserved("10.43.0.0/16", "10.43.0.1").await;
     let mut changed = config(&cluster.etcd);
     changed.service_range = "10.96.0.0/12".parse().expect("a range");

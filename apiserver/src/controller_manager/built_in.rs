@@ -1,5 +1,5 @@
 //! The objects that every cluster has, apart from cluster roles and from objects that follow the API servers' keys and
-//! addresses. An API server creates the missing ones at its start.
+//! addresses. An API server creates the missing ones at its start, and the Service `kubernetes` after each deletion.
 
 use minipod_apiserver_write::{BUILT_IN_CLASSES, settings::ServiceRange};
 use minipod_decisions::Conditions;

@@ -43,6 +43,7 @@ pub(crate) use queue::{TaskOutcome, TaskQueue};
 pub(crate) use queue_metrics::QueueMetrics;
 use runner::STANDBY_PAUSE;
 pub(crate) use runner::{Controller, ObjectChange, RunsOn};
+pub(crate) use setup::KubernetesServiceController;
 use tokio::sync::Semaphore;
 
 /// The usual limit of tasks that run at the same time: about as many writes fit into one transaction of the store.

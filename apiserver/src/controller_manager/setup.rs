@@ -1,6 +1,6 @@
 //! Prepares a cluster for the controllers, at each start of an API server and when the cluster's settings change.
 
-use std::{net::Ipv4Addr, time::Duration};
+use std::{net::Ipv4Addr, sync::Arc, time::Duration};
 
 use futures_util::future::join_all;
 use minipod_api_types::Service;
@@ -18,7 +18,7 @@ use minipod_proto::{
     v1::{Object, ObjectMeta, Time},
 };
 
-use super::built_in;
+use super::{Controller, ObjectChange, TaskOutcome, TaskQueue, built_in};
 use crate::tasks::retry::retry;
 
 /// Records the objects whose owners the garbage collector must ignore, and creates the built-in objects. Retries while
@@ -31,6 +31,34 @@ pub(super) async fn run(chain: &WriteChain, started: Time) {
     // The registry joins writes of the same moment into one transaction.
     join_all(built_in::objects(services).into_iter().map(|object| create(chain, object))).await;
     persist(registry, "the ServiceCIDR is not up to date yet", || update_service_cidr(registry, services)).await;
+}
+
+/// Creates the Service `kubernetes` again after its deletion, because pods find the API by its name.
+pub(crate) struct KubernetesServiceController(pub Arc<WriteChain>);
+
+impl Controller for KubernetesServiceController {
+    type Key = ();
+
+    const NAME: &'static str = "kubernetes_service";
+    const WARNING: Option<&'static str> = Some("the deleted Service kubernetes is not back yet");
+
+    fn follows(kind: Kind) -> bool {
+        kind == Kind::Service
+    }
+
+    fn on_change(&self, change: &ObjectChange, queue: &mut TaskQueue<()>) {
+        if change.after.is_none() && change.last.key == API_SERVICE {
+            queue.push(());
+        }
+    }
+
+    async fn reconcile(&self, (): &(), _: Option<String>) -> Result<TaskOutcome, ApiError> {
+        let objects = built_in::objects(self.0.registry.settings.known().await?.services);
+        if let Some(service) = objects.into_iter().find(|object| object.key() == API_SERVICE) {
+            self.0.create_if_missing(service).await?;
+        }
+        Ok(TaskOutcome::DONE)
+    }
 }
 
 async fn create(chain: &WriteChain, object: Object) {

@@ -80,7 +80,7 @@ pub use etcd_flags::EtcdFlags;
 pub use join::JoinFlags;
 
 use crate::{
-    controller_manager::{Controller, Controllers, QueueMetrics, runner},
+    controller_manager::{Controller, Controllers, KubernetesServiceController, QueueMetrics, runner},
     tasks::{
         self,
         accounts::AccountController,
@@ -306,6 +306,7 @@ impl Parts {
         let (api_port, lists) = (secure.map_or(0, |address| address.port()), self.addresses.clone());
         let told = Mutex::default();
         self.start_controller(AddressController { chain: chain(), pki: pki(), api_port, lists, told }, shutdown);
+        self.start_controller(KubernetesServiceController(chain()), shutdown);
         if secure.is_some() {
             let sessions = Arc::clone(&self.sessions);
             self.start_controller(ApiEndpointController { chain: chain(), sessions }, shutdown);
