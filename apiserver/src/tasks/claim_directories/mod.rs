@@ -43,7 +43,7 @@ const DEBOUNCE: Duration = Duration::from_millis(500);
 const UNSETTLED_PAUSE: Duration = Duration::from_secs(3);
 /// Pause between two checks of any other node. They find a directory that somebody has removed under a running agent.
 const SETTLED_PAUSE: Duration = Duration::from_secs(300);
-/// Maximum number of nodes that are asked at the same time. Each question costs a TLS connection.
+/// An API server asks at most so many nodes at the same time, because each question costs a TLS connection.
 const CONCURRENT_CHECKS: usize = 32;
 
 /// Has tasks for each node.
