@@ -3,7 +3,7 @@
 mod deletions;
 
 use futures_util::{StreamExt, stream::FuturesUnordered};
-use minipod_apiserver_storage::{Storage, StoreError, Write};
+use minipod_apiserver_storage::{KeyWrite, Storage, StoreError};
 use minipod_proto::v1::{
     BindBatchRequest, ConfigMap, CreateManyRequest, Namespace, Object, PatchRequest, Pod, PodSchedulingGate,
     PriorityClass, ReportUnschedulableRequest, UpdateRequest, WatchEvent, bind_batch_request::Item, bind_result::Code,
@@ -368,7 +368,7 @@ async fn members_of_an_etcd_that_are_away_fail_no_request() {
             let storage = Storage::connect(&addresses, &Default::default(), 128).expect("addresses");
             for number in 0..5 {
                 let key = format!("/other/{attempt}/{number}").into_bytes();
-                let revision = storage.put(vec![Write::Put(key.clone(), b"x".to_vec())]).await.expect("written");
+                let revision = storage.put(vec![KeyWrite::Put(key.clone(), b"x".to_vec())]).await.expect("written");
                 let (item, _) = storage.get(key).await.expect("read");
                 assert_eq!(item.expect("it is there").revision, revision);
                 let mut feed = storage.feed(revision).await.expect("followed");
@@ -377,7 +377,7 @@ async fn members_of_an_etcd_that_are_away_fail_no_request() {
         }
     }
     let storage = Storage::connect(&[away(), away()], &Default::default(), 128).expect("addresses");
-    let error = storage.put(vec![Write::Delete(b"/other/x".to_vec())]).await.expect_err("nobody is there");
+    let error = storage.put(vec![KeyWrite::Delete(b"/other/x".to_vec())]).await.expect_err("nobody is there");
     assert!(matches!(error, StoreError::Unavailable { .. }), "nothing was sent: {error}");
 }
 
@@ -387,10 +387,10 @@ async fn a_feed_does_not_miss_a_deletion_at_the_revision_of_a_compaction() {
     let etcd = Etcd::start();
     let storage = Storage::connect(&[etcd.address()], &Default::default(), 128).expect("the store");
     let key = b"/other/a".to_vec();
-    storage.put(vec![Write::Put(key.clone(), b"x".to_vec())]).await.expect("written");
-    let deleted = storage.put(vec![Write::Delete(key.clone())]).await.expect("deleted");
+    storage.put(vec![KeyWrite::Put(key.clone(), b"x".to_vec())]).await.expect("written");
+    let deleted = storage.put(vec![KeyWrite::Delete(key.clone())]).await.expect("deleted");
     storage.compact_now(deleted).await.expect("compacted");
-    let written = storage.put(vec![Write::Put(key, b"y".to_vec())]).await.expect("written");
+    let written = storage.put(vec![KeyWrite::Put(key, b"y".to_vec())]).await.expect("written");
 
     let first = storage.feed(deleted).await.expect("followed").next().await;
     assert!(matches!(first, Err(StoreError::Compacted { .. })), "{first:?}");
@@ -740,7 +740,7 @@ async fn an_upgrade_ends_no_pod_whose_owner_is_missing() {
     create_pod(&server, exported("old")).await;
     server.stop().await;
     let storage = Storage::connect(&[etcd.address()], &Default::default(), 128).expect("the store");
-    storage.put(vec![Write::Delete(minipod_apiserver_storage::keys::old_dependents())]).await.expect("deleted");
+    storage.put(vec![KeyWrite::Delete(minipod_apiserver_storage::keys::old_dependents())]).await.expect("deleted");
     // The first start makes the list, and the second one reads it.
     for name in ["new", "newer"] {
         let server = Server::start(config(&etcd)).await;
@@ -795,7 +795,7 @@ async fn all_servers_work_with_the_settings_in_the_store() {
 
     // Without the record, this is a store of version 0.1.1. Its nodes and Services show the ranges.
     let storage = Storage::connect(&[etcd.address()], &Default::default(), 128).expect("the store");
-    storage.put(vec![Write::Delete(minipod_apiserver_storage::keys::SETTINGS.into())]).await.expect("deleted");
+    storage.put(vec![KeyWrite::Delete(minipod_apiserver_storage::keys::SETTINGS.into())]).await.expect("deleted");
     let upgraded = Server::start(without_flags()).await;
     assert_eq!(ranges_for(&upgraded, "d").await, "10.99.3.0/24 10.99.0.0/16 10.96.0.1");
     let mut with_flags = config(&etcd);

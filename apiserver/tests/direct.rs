@@ -4,7 +4,7 @@
 
 use std::path::Path;
 
-use minipod_apiserver_storage::{self as storage, Guard, Outcome, Part, Storage, StoreError, Write};
+use minipod_apiserver_storage::{self as storage, CommitOutcome, Guard, KeyWrite, Part, Storage, StoreError};
 use minipod_store::service::{Config, Store};
 
 use crate::support::TestRng;
@@ -32,9 +32,9 @@ fn part(test_rng: &mut TestRng, keys: std::ops::Range<usize>, seen: &[i64]) -> P
             _ => part.guards.push(Guard::new(key(number), seen[number])),
         }
         match test_rng.roll(6) {
-            0 => part.writes.push(Write::Delete(key(number))),
+            0 => part.writes.push(KeyWrite::Delete(key(number))),
             1 => {}
-            sort => part.writes.push(Write::Put(key(number), vec![b'v'; sort * sort * 60])),
+            sort => part.writes.push(KeyWrite::Put(key(number), vec![b'v'; sort * sort * 60])),
         }
     }
     part
@@ -74,20 +74,21 @@ async fn a_transaction_ends_the_same_with_and_without_a_client_between() {
         assert_eq!(ends[0], ends[1], "round {round}: {parts:?}");
         for end in &ends[0] {
             match end {
-                Outcome::Done { .. } => done += 1,
-                Outcome::Lost { present } => lost += usize::from(present.iter().any(Option::is_some)),
+                CommitOutcome::Done { .. } => done += 1,
+                CommitOutcome::Lost { present } => lost += usize::from(present.iter().any(Option::is_some)),
             }
         }
     }
     assert!(done > ROUNDS / 4 && lost > ROUNDS / 4, "{done} held, {lost} did not");
 
     // Both ways must also refuse the same transactions.
-    let large = || vec![Write::Put(b"/minipod/large".to_vec(), vec![0; 2 << 20])];
+    let large = || vec![KeyWrite::Put(b"/minipod/large".to_vec(), vec![0; 2 << 20])];
     let ends = [by_client.txn(Vec::new(), large()).await, own.txn(Vec::new(), large()).await];
     for end in ends {
         assert!(matches!(end, Err(StoreError::TooLarge { .. })), "{end:?}");
     }
-    let many = || (0..200).map(|number| Write::Put(format!("/minipod/m{number}").into_bytes(), Vec::new())).collect();
+    let many =
+        || (0..200).map(|number| KeyWrite::Put(format!("/minipod/m{number}").into_bytes(), Vec::new())).collect();
     let ends = [by_client.txn(Vec::new(), many()).await, own.txn(Vec::new(), many()).await];
     let texts = ends.map(|end| end.expect_err("too many operations").to_string());
     assert_eq!(texts[0], texts[1]);

@@ -6,7 +6,7 @@
 
 use std::time::Duration;
 
-use minipod_apiserver_storage::{Storage, Write, keys};
+use minipod_apiserver_storage::{KeyWrite, Storage, keys};
 use minipod_proto::{
     Kind, Resource, node_loss,
     v1::{
@@ -34,7 +34,7 @@ async fn read(server: &Server, kind: &str, namespace: &str, name: &str) -> Objec
 async fn store_old(cluster: &Cluster, kind: Kind, mut object: Object) {
     object.meta_mut().expect("an object").resource_version.clear();
     let storage = Storage::connect(&[cluster.etcd.address()], &Default::default(), 128).expect("the store");
-    storage.put(vec![Write::Put(keys::object(kind, &object.key()), object.encode_inner())]).await.expect("written");
+    storage.put(vec![KeyWrite::Put(keys::object(kind, &object.key()), object.encode_inner())]).await.expect("written");
 }
 
 /// Connects as the agent of the node `new`, requests a lease for `pods`, and disconnects after the answer.

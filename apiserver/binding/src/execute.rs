@@ -21,7 +21,7 @@ use minipod_apiserver_cache::{
     rules::registered_rules::{self, ConflictKeys},
 };
 use minipod_apiserver_storage::{
-    Guard, Outcome, Part, StoreError, Write, error::ApiError, keys, ledger::Ledger, planted::Bug,
+    CommitOutcome, Guard, KeyWrite, Part, StoreError, error::ApiError, keys, ledger::Ledger, planted::Bug,
 };
 use minipod_apiserver_write::registry::decode_ledger;
 use minipod_component_base::{
@@ -342,7 +342,7 @@ impl Binder {
         let (mut writes, mut notes) = (Vec::with_capacity(guards.len()), Vec::with_capacity(guards.len()));
         let mut write = |key: Vec<u8>, value: Vec<u8>, decoded| {
             notes.push(self.registry.cache.note(key.clone(), &value, decoded));
-            writes.push(Write::Put(key, value));
+            writes.push(KeyWrite::Put(key, value));
         };
         for (candidate, position) in granted.iter().zip(&plan.granted) {
             let Some(mut pod) = bound(&candidate.pod.object, &candidate.item.node, now) else { continue };
@@ -367,7 +367,7 @@ impl Binder {
         writes.extend(write_conflict_keys(conflict_keys, b""));
         let pods = granted.len();
         match self.registry.write_batched(Part { guards, writes }).await? {
-            Outcome::Done { revision } => {
+            CommitOutcome::Done { revision } => {
                 notes.into_iter().for_each(WriteNote::written);
                 self.note_written(conflict_keys, revision);
                 contention.note_written(conflict_keys);
@@ -376,7 +376,7 @@ impl Binder {
                 }
                 record_results(batch, plan, revision, done);
             }
-            Outcome::Lost { present } => {
+            CommitOutcome::Lost { present } => {
                 let mut present = present.into_iter();
                 let fresh: Vec<_> = present.by_ref().take(pods).collect();
                 for (node, item) in guarded.into_iter().zip(present.by_ref()) {
@@ -425,7 +425,7 @@ impl Binder {
             let result = match selection.transaction() {
                 Err(error) => decide::result(Code::NoFit, format!("{node}: {error}")),
                 Ok(part) => match self.registry.write_batched(part).await? {
-                    Outcome::Done { .. } if !candidate.is_new() => {
+                    CommitOutcome::Done { .. } if !candidate.is_new() => {
                         let message = format!("{node}: the pod's claims get their volumes first");
                         BindResult { node, ..decide::result(Code::NoFit, message) }
                     }

@@ -18,7 +18,7 @@ use minipod_apiserver_cache::{
     RuleKeys,
     rules::registered_rules::{self, ConflictKeys},
 };
-use minipod_apiserver_storage::{Guard, Item, Outcome, StoreError, Write, keys};
+use minipod_apiserver_storage::{CommitOutcome, Guard, Item, KeyWrite, StoreError, keys};
 
 /// Number of failed transactions after which a server holds the conflict keys.
 const LOSSES: u32 = 3;
@@ -96,17 +96,17 @@ impl Binder {
         let guard = |conflict_key| Guard::new(keys::conflict_key(conflict_key), hold_revision);
         let guards = registered_rules::numbers(conflict_keys).map(guard).collect();
         match self.registry.storage.txn(guards, write_conflict_keys(conflict_keys, b"")).await {
-            Ok(Outcome::Done { revision }) => self.note_written(conflict_keys, revision),
+            Ok(CommitOutcome::Done { revision }) => self.note_written(conflict_keys, revision),
             // Another server has written one of the keys. The holds on the remaining keys expire after `HOLD`.
-            Ok(Outcome::Lost { .. }) => {}
+            Ok(CommitOutcome::Lost { .. }) => {}
             Err(error) => tracing::debug!(%error, "conflict keys are not freed"),
         }
     }
 }
 
 /// The writes of these conflict keys. `holder` is a server's id; empty for a write that holds nothing.
-pub(super) fn write_conflict_keys(conflict_keys: ConflictKeys, holder: &[u8]) -> Vec<Write> {
-    let write = |conflict_key| Write::Put(keys::conflict_key(conflict_key), holder.to_vec());
+pub(super) fn write_conflict_keys(conflict_keys: ConflictKeys, holder: &[u8]) -> Vec<KeyWrite> {
+    let write = |conflict_key| KeyWrite::Put(keys::conflict_key(conflict_key), holder.to_vec());
     registered_rules::numbers(conflict_keys).map(write).collect()
 }
 

@@ -18,7 +18,7 @@ use minipod_apiserver_cache::{
         registered_rules::{self, Announcement, ConflictKeys, RegisteredRules},
     },
 };
-use minipod_apiserver_storage::{Guard, Item, Outcome, StoreError, Write, error::ApiError, keys};
+use minipod_apiserver_storage::{CommitOutcome, Guard, Item, KeyWrite, StoreError, error::ApiError, keys};
 use minipod_proto::{Kind, Resource, rules::Labels};
 
 use super::{
@@ -193,14 +193,14 @@ impl Binder {
             // Another server may have just bound a pod whose rule needs one of the removed announcements. That binding
             // wrote the announcement's conflict key, so the comparison of the key finds it.
             guards.extend(conflict_guards(&rule_keys, dropped));
-            let write = Write::Put(keys::registered_rules(), next.encode());
+            let write = KeyWrite::Put(keys::registered_rules(), next.encode());
             match self.registry.storage.txn(guards, vec![write]).await? {
-                Outcome::Done { revision } => {
+                CommitOutcome::Done { revision } => {
                     tracing::debug!(announcements = next.len(), revision, "rules between pods are announced");
                     self.announcements.increment();
                     return Ok(revision);
                 }
-                Outcome::Lost { present } => {
+                CommitOutcome::Lost { present } => {
                     self.reach(present.iter().flatten().map(|item| item.revision).max().unwrap_or(0)).await?;
                 }
             }

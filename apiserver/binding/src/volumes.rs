@@ -7,7 +7,7 @@
 use std::{collections::BTreeMap, sync::Arc};
 
 use minipod_apiserver_cache::{Cache, entry::CachedObject};
-use minipod_apiserver_storage::{Guard, Part, Write, error::ApiError, keys};
+use minipod_apiserver_storage::{Guard, KeyWrite, Part, error::ApiError, keys};
 use minipod_apiserver_write::registry::{Registry, encode};
 use minipod_decisions::volumes::{self, to_object};
 use minipod_proto::{
@@ -47,7 +47,7 @@ impl Selection {
         for (kind, object) in &self.objects {
             let key = keys::object(*kind, &object.key());
             part.guards.push(Guard::new(key.clone(), object.meta().resource_version.parse().unwrap_or(0)));
-            part.writes.push(Write::Put(key, encode(*kind, &object.key(), object)?));
+            part.writes.push(KeyWrite::Put(key, encode(*kind, &object.key(), object)?));
         }
         Ok(part)
     }

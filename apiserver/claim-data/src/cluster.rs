@@ -8,7 +8,7 @@ use std::{
 
 use minipod_apiserver_cache::Cache;
 use minipod_apiserver_members::cluster_keys::Keeper;
-use minipod_apiserver_storage::{Guard, Outcome, Write, error::ApiError, keys, planted};
+use minipod_apiserver_storage::{CommitOutcome, Guard, KeyWrite, error::ApiError, keys, planted};
 use minipod_apiserver_tunnels::{Tunnels, sessions::Sessions};
 use minipod_apiserver_write::{
     chain::WriteChain,
@@ -171,15 +171,15 @@ impl Cluster {
                 change(position, &mut next)?;
                 all_guards.push(Guard::new(keys::object(kind, &key), entry.revision));
                 if next != *stored {
-                    writes.push(Write::Put(keys::object(kind, &key), encode(kind, &key, &next.into())?));
+                    writes.push(KeyWrite::Put(keys::object(kind, &key), encode(kind, &key, &next.into())?));
                 }
             }
             if writes.is_empty() {
                 return Ok(());
             }
             match self.registry().storage.txn(all_guards, writes).await.map_err(ApiError::from)? {
-                Outcome::Done { revision } => return Ok(self.cache().reach(revision).await?),
-                Outcome::Lost { present } => {
+                CommitOutcome::Done { revision } => return Ok(self.cache().reach(revision).await?),
+                CommitOutcome::Lost { present } => {
                     let revisions = present.iter().map(|item| item.as_ref().map_or(0, |item| item.revision));
                     if guards.iter().zip(revisions).any(|(guard, revision)| guard.revision != revision) {
                         return Err(Setback::Wait("the claim's node has changed".to_owned()));

@@ -15,7 +15,7 @@ use std::{
 };
 
 use bytes::Bytes;
-use minipod_apiserver_storage::{Guard, Outcome, Write};
+use minipod_apiserver_storage::{CommitOutcome, Guard, KeyWrite};
 use minipod_backup::{Shared, Storage};
 use tokio::sync::oneshot;
 
@@ -100,17 +100,17 @@ impl Holder {
         let mut foreign = (0, Instant::now());
         loop {
             let sent = Instant::now();
-            let put = Write::Put(self.key.clone(), self.token.clone());
+            let put = KeyWrite::Put(self.key.clone(), self.token.clone());
             let mut pause = LOOK_EVERY;
             match store.txn(vec![Guard::new(self.key.clone(), revision)], vec![put]).await {
-                Ok(Outcome::Done { revision: written }) => {
+                Ok(CommitOutcome::Done { revision: written }) => {
                     (revision, pause) = (written, RENEW_EVERY);
                     self.lease.set(is_wanted.then_some(sent + VALID));
                     if let Some(tell) = tell.take() {
                         let _ = tell.send(());
                     }
                 }
-                Ok(Outcome::Lost { present }) => match present.into_iter().flatten().next() {
+                Ok(CommitOutcome::Lost { present }) => match present.into_iter().flatten().next() {
                     Some(item) if item.value == self.token => revision = item.revision,
                     _ if tell.is_none() => return,
                     Some(item) if item.revision != foreign.0 => foreign = (item.revision, Instant::now()),
@@ -132,7 +132,7 @@ impl Holder {
             }
         }
         // After a failure the next writer takes the key over.
-        let _ = store.txn(vec![Guard::new(self.key.clone(), revision)], vec![Write::Delete(self.key.clone())]).await;
+        let _ = store.txn(vec![Guard::new(self.key.clone(), revision)], vec![KeyWrite::Delete(self.key.clone())]).await;
     }
 }
 

@@ -4,7 +4,7 @@ use std::time::{Duration, SystemTime};
 
 use minipod_apiserver_auth::node_logins::revoked;
 use minipod_apiserver_cache::NodeIdentity;
-use minipod_apiserver_storage::{Outcome, Write, error::ApiError, keys};
+use minipod_apiserver_storage::{CommitOutcome, KeyWrite, error::ApiError, keys};
 use minipod_apiserver_write::registry::Registry;
 use minipod_identity::{
     Certificate, User,
@@ -100,8 +100,8 @@ async fn record_login<T>(
         let issued_us = if shown.issued_us() == i64::MAX { 0 } else { shown.issued_us() };
         record.use_key(&shown.key_hash, issued_us);
         let result = change(&mut record)?;
-        let write = Write::Put(keys::node_identity(node), record.encode_to_vec());
-        if let Outcome::Done { .. } =
+        let write = KeyWrite::Put(keys::node_identity(node), record.encode_to_vec());
+        if let CommitOutcome::Done { .. } =
             registry.storage.txn(vec![unchanged], vec![write]).await.map_err(ApiError::from)?
         {
             return Ok(result);

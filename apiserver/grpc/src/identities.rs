@@ -12,7 +12,7 @@ use minipod_apiserver_auth::{
 use minipod_apiserver_cache::{NodeIdentity, entry::CachedObject};
 use minipod_apiserver_members::Members;
 use minipod_apiserver_pki::{Pki, PkiSlot};
-use minipod_apiserver_storage::{Guard, Item, Outcome, Write, error::ApiError, keys};
+use minipod_apiserver_storage::{CommitOutcome, Guard, Item, KeyWrite, error::ApiError, keys};
 use minipod_apiserver_tunnels::{servers::secure_addresses, sessions::Identity};
 use minipod_apiserver_write::chain::WriteChain;
 use minipod_component_base::grpc_service;
@@ -104,7 +104,7 @@ impl IdentitiesApi {
                 .take(&token, &request.machine, self.chain.registry.now().seconds)
                 .map_err(|why| refused(&why))?;
             let mut guards = vec![Guard::new(key.clone(), revision)];
-            let mut writes = vec![Write::Put(key.clone(), record.encode_to_vec())];
+            let mut writes = vec![KeyWrite::Put(key.clone(), record.encode_to_vec())];
             let certificate = match daemon {
                 Daemon::Scheduler => signing.for_daemon(SCHEDULER, "", YEAR)?,
                 Daemon::ApiServer => signing.for_daemon("system:apiserver", MASTERS, YEAR)?,
@@ -113,11 +113,11 @@ impl IdentitiesApi {
                     let (pem, parsed) = signing.for_node(&request.name, &identity)?;
                     identity.use_key(&parsed.key_hash, parsed.issued_us());
                     guards.push(unchanged);
-                    writes.push(Write::Put(keys::node_identity(&request.name), identity.encode_to_vec()));
+                    writes.push(KeyWrite::Put(keys::node_identity(&request.name), identity.encode_to_vec()));
                     pem
                 }
             };
-            if let Outcome::Done { .. } = storage.txn(guards, writes).await.map_err(ApiError::from)? {
+            if let CommitOutcome::Done { .. } = storage.txn(guards, writes).await.map_err(ApiError::from)? {
                 return Ok((daemon, certificate));
             }
         }
@@ -283,10 +283,10 @@ impl IdentitiesApi {
         let expires = now.plus_seconds(valid);
         let record = TokenRecord::new(&bootstrap, daemon, now.seconds, expires.seconds, uses.max(1));
         let key = keys::join_token(&bootstrap.id);
-        let write = Write::Put(key.clone(), record.encode_to_vec());
+        let write = KeyWrite::Put(key.clone(), record.encode_to_vec());
         let written =
             self.chain.registry.storage.txn(vec![Guard::new(key, 0)], vec![write]).await.map_err(ApiError::from)?;
-        if let Outcome::Lost { .. } = written {
+        if let CommitOutcome::Lost { .. } = written {
             return Err(Status::unavailable("another token has the same id; try again"));
         }
         let token = JoinToken { bootstrap, authority, servers }.to_string();
@@ -321,7 +321,7 @@ impl IdentitiesApi {
         if stored.is_none() {
             return Err(Status::not_found(format!("there is no join token {id:?}; see: minictl token list")));
         }
-        self.chain.registry.storage.put(vec![Write::Delete(keys::join_token(id))]).await.map_err(ApiError::from)?;
+        self.chain.registry.storage.put(vec![KeyWrite::Delete(keys::join_token(id))]).await.map_err(ApiError::from)?;
         Ok(Response::new(DeleteJoinTokenResponse {}))
     }
 

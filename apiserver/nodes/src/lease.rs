@@ -13,7 +13,7 @@
 use std::{collections::HashSet, time::Duration};
 
 use minipod_apiserver_cache::LeaseRecord;
-use minipod_apiserver_storage::{Guard, Outcome, Part, Write, error::ApiError, keys};
+use minipod_apiserver_storage::{CommitOutcome, Guard, KeyWrite, Part, error::ApiError, keys};
 use minipod_apiserver_write::registry::Registry;
 use minipod_component_base::backoff::Backoff;
 use minipod_proto::{
@@ -106,8 +106,8 @@ async fn renew(
     let (revision, rest) = previous_lease.map_or((0, Duration::ZERO), |lease| (lease.revision, lease.rest()));
     let record = LeaseRecord { lasts_ms: millis(rest.max(grace + MOVE_AFTER_GRACE)), boot_id: boot_id.to_owned() };
     let guards = vec![session.clone(), Guard::new(keys::node_lease(node), revision)];
-    let writes = vec![Write::Put(keys::node_lease(node), record.encode_to_vec())];
-    let Outcome::Done { revision } = registry.write_batched(Part { guards, writes }).await? else {
+    let writes = vec![KeyWrite::Put(keys::node_lease(node), record.encode_to_vec())];
+    let CommitOutcome::Done { revision } = registry.write_batched(Part { guards, writes }).await? else {
         return Err(ApiError::Overtaken(format!("the session or the lease of node {node} has changed")));
     };
     cache.reach(revision).await?;

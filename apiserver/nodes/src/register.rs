@@ -6,7 +6,7 @@ use std::{
 };
 
 use minipod_apiserver_kinds::{self as kinds, Subresource};
-use minipod_apiserver_storage::{Guard, Outcome, Write, error::ApiError, keys};
+use minipod_apiserver_storage::{CommitOutcome, Guard, KeyWrite, error::ApiError, keys};
 use minipod_apiserver_tunnels::sessions::{SessionLocation, Sessions};
 use minipod_apiserver_write::{
     chain::WriteChain,
@@ -217,14 +217,14 @@ impl Registrar {
             if let Some(owner) = &chosen.owner {
                 guards.extend([Guard::new(keys::object(Kind::Node, owner), 0), Guard::new(keys::ledger(owner), 0)]);
             }
-            let write = Write::Put(keys::pod_cidr(index), name.as_bytes().to_vec());
+            let write = KeyWrite::Put(keys::pod_cidr(index), name.as_bytes().to_vec());
             match self.registry.storage.txn(guards, vec![write]).await? {
-                Outcome::Done { revision } => {
+                CommitOutcome::Done { revision } => {
                     return Ok((cidr.range(index), Guard::new(keys::pod_cidr(index), revision)));
                 }
                 // Another server has changed one of these keys. Before the next attempt, the cache must show that
                 // change.
-                Outcome::Lost { present } => {
+                CommitOutcome::Lost { present } => {
                     self.ranges.forget();
                     if let Some(newest) = present.iter().flatten().map(|item| item.revision).max() {
                         self.registry.cache.reach(newest).await?;
@@ -243,10 +243,10 @@ impl Registrar {
             return Ok(None);
         };
         let key = keys::pod_cidr(index);
-        let write = Write::Put(key.clone(), name.as_bytes().to_vec());
+        let write = KeyWrite::Put(key.clone(), name.as_bytes().to_vec());
         let revision = match self.registry.storage.txn(vec![Guard::new(key.clone(), 0)], vec![write]).await? {
-            Outcome::Done { revision } => Some(revision),
-            Outcome::Lost { present } => {
+            CommitOutcome::Done { revision } => Some(revision),
+            CommitOutcome::Lost { present } => {
                 present.iter().flatten().find(|item| item.value[..] == *name.as_bytes()).map(|item| item.revision)
             }
         };

@@ -26,7 +26,7 @@ use futures_util::{
 };
 use minipod_apiserver_cache::{Cut, Delivery, Filter, Subscription, wire::EncodedMessage};
 use minipod_apiserver_kinds::pod::merge_report;
-use minipod_apiserver_storage::{Guard, Outcome, Part, StoreError, Write, error::ApiError, keys};
+use minipod_apiserver_storage::{CommitOutcome, Guard, KeyWrite, Part, StoreError, error::ApiError, keys};
 use minipod_apiserver_tunnels::sessions::{Ending, SessionSlot, Sessions};
 use minipod_apiserver_write::{
     events::Recorder,
@@ -150,12 +150,12 @@ pub async fn open(shared: Arc<Shared>, mut inbound: InboundStream, is_node: bool
 /// Writes into the store that a node's session begins on this server. Returns a guard that makes transactions fail
 /// once another session of the node has begun, on any API server.
 async fn write_record(shared: &Shared, node: &str) -> Result<Guard, ApiError> {
-    let write = Write::Put(keys::session(node), shared.sessions.encoded_record());
+    let write = KeyWrite::Put(keys::session(node), shared.sessions.encoded_record());
     match shared.registry.write_batched(Part { guards: Vec::new(), writes: vec![write] }).await? {
-        Outcome::Done { revision } => Ok(Guard::new(keys::session(node), revision)),
+        CommitOutcome::Done { revision } => Ok(Guard::new(keys::session(node), revision)),
         // This does not happen: a transaction is lost only if one of its guards does not hold, and this one has no
         // guards.
-        Outcome::Lost { .. } => Err(ApiError::Unavailable(format!("the session of node {node} was not written"))),
+        CommitOutcome::Lost { .. } => Err(ApiError::Unavailable(format!("the session of node {node} was not written"))),
     }
 }
 
@@ -238,7 +238,7 @@ async fn run(
     }
     // Deletes the session's record, so that no API server relays requests for the node to this one. If another session
     // has begun meanwhile, the guard fails, and the new record stays.
-    let gone = Write::Delete(guard.key.clone());
+    let gone = KeyWrite::Delete(guard.key.clone());
     if let Err(error) = shared.registry.storage.txn(vec![guard], vec![gone]).await {
         tracing::debug!(node, %error, "the session's end is not written");
     }

@@ -17,7 +17,7 @@ use std::{
 
 use minipod_apiserver_cache::LeaderSeen;
 use minipod_apiserver_claim_data::runner::Lead;
-use minipod_apiserver_storage::{Guard, Outcome, Write, keys};
+use minipod_apiserver_storage::{CommitOutcome, Guard, KeyWrite, keys};
 use minipod_apiserver_tunnels::sessions::Identity;
 use minipod_apiserver_write::registry::Registry;
 use tokio::sync::Mutex;
@@ -55,7 +55,7 @@ impl Leader {
     /// Lets the next server take over at once.
     pub async fn resign(&self) {
         if let Some(own) = self.registry.cache.leader().filter(|seen| seen.holder == self.name) {
-            let (guard, gone) = (Guard::new(keys::leader(), own.revision), Write::Delete(keys::leader()));
+            let (guard, gone) = (Guard::new(keys::leader(), own.revision), KeyWrite::Delete(keys::leader()));
             // If this fails, the next server only waits longer.
             let _ = self.registry.storage.txn(vec![guard], vec![gone]).await;
         }
@@ -80,8 +80,8 @@ impl Lead for Leader {
         }
         let (sent, guard) = (Instant::now(), Guard::new(keys::leader(), seen.map_or(0, |seen| seen.revision)));
         let written =
-            self.registry.storage.txn(vec![guard], vec![Write::Put(keys::leader(), self.name.clone().into())]).await;
-        let Ok(Outcome::Done { revision }) = written else { return false };
+            self.registry.storage.txn(vec![guard], vec![KeyWrite::Put(keys::leader(), self.name.clone().into())]).await;
+        let Ok(CommitOutcome::Done { revision }) = written else { return false };
         *renewed = self.registry.cache.reach(revision).await.ok().map(|()| sent);
         // Right after a takeover this returns false, because the plan may have missed the previous leader's last
         // writes.

@@ -5,7 +5,7 @@ use std::{net::Ipv4Addr, sync::Arc, time::Duration};
 use futures_util::future::join_all;
 use minipod_api_types::Service;
 use minipod_apiserver_cache::uid_digest;
-use minipod_apiserver_storage::{Guard, Write, error::ApiError, keys};
+use minipod_apiserver_storage::{Guard, KeyWrite, error::ApiError, keys};
 use minipod_apiserver_write::{
     chain::WriteChain,
     registry::{Registry, Verdict, addresses::API_SERVICE},
@@ -109,7 +109,7 @@ async fn note_old_dependents(registry: &Registry, started: Time) -> Result<(), A
         let is_new = |meta: &ObjectMeta| meta.creation_timestamp.is_some_and(|time| own_time.contains(&time.unix_ms()));
         let old = all.filter(|entry| !is_new(entry.object.meta()) && !entry.object.meta().owner_references.is_empty());
         let list = old.flat_map(|entry| uid_digest(&entry.object.meta().uid)).collect();
-        let (guard, write) = (Guard::new(keys::old_dependents(), 0), Write::Put(keys::old_dependents(), list));
+        let (guard, write) = (Guard::new(keys::old_dependents(), 0), KeyWrite::Put(keys::old_dependents(), list));
         registry.storage.txn(vec![guard], vec![write]).await?;
     }
 }

@@ -7,7 +7,7 @@ use std::{
 };
 
 use minipod_apiserver_cache::Cache;
-use minipod_apiserver_storage::{PREFIX, Storage, StoreError, Write};
+use minipod_apiserver_storage::{KeyWrite, PREFIX, Storage, StoreError};
 
 /// The number of rounds within the time for which the history is kept.
 const ROUNDS: u32 = 5;
@@ -41,7 +41,7 @@ async fn revision_to_keep(storage: &Storage, cache: &Cache) -> Result<i64, Store
     if cache.paged_revision.load(Ordering::Relaxed) != now {
         return Ok(now);
     }
-    let mark = Write::Put(format!("{PREFIX}compaction").into_bytes(), now.to_string().into_bytes());
+    let mark = KeyWrite::Put(format!("{PREFIX}compaction").into_bytes(), now.to_string().into_bytes());
     // A full store refuses the write, and needs the compaction all the more.
     if let Err(error) = storage.txn(Vec::new(), vec![mark]).await {
         tracing::debug!(%error, "a continue token expires only after the next write");

@@ -14,7 +14,7 @@ use std::{
 use minipod_apiserver_cache::entry::CachedObject;
 use minipod_apiserver_members::Members;
 use minipod_apiserver_nodes::outage::{self, CONNECTED};
-use minipod_apiserver_storage::{Guard, Write, error::ApiError, keys};
+use minipod_apiserver_storage::{Guard, KeyWrite, error::ApiError, keys};
 use minipod_apiserver_tunnels::sessions::{Ending, SessionLocation, Sessions};
 use minipod_apiserver_write::{
     events::Recorder,
@@ -56,7 +56,7 @@ pub async fn run(
     // no summary in the meantime, the other servers would consider its nodes silent.
     tokio::join!(watcher.watch_nodes(&shutdown), publish_summaries(&registry, &sessions, &members, grace, &shutdown));
     // Deletes this server's summary, so that the others do not look for nodes here.
-    let gone = Write::Delete(keys::replica(&sessions.identity().id));
+    let gone = KeyWrite::Delete(keys::replica(&sessions.identity().id));
     if let Err(error) = registry.storage.txn(Vec::new(), vec![gone]).await {
         tracing::debug!(%error, "the summary of sessions stays behind");
     }
@@ -283,11 +283,11 @@ async fn write_summary(
         return Ok(());
     }
     if !nodes.is_empty() || had_nodes || !is_alone {
-        writes.push(Write::Put(keys::replica(&ours.id), ours.summary(nodes).encode_to_vec()));
+        writes.push(KeyWrite::Put(keys::replica(&ours.id), ours.summary(nodes).encode_to_vec()));
     }
     let old =
         replicas.into_iter().filter(|(id, seen)| *id != ours.id && seen.at.elapsed() > interval * SUMMARY_INTERVALS);
-    writes.extend(old.map(|(id, _)| Write::Delete(keys::replica(&id))));
+    writes.extend(old.map(|(id, _)| KeyWrite::Delete(keys::replica(&id))));
     if writes.is_empty() {
         return Ok(());
     }
@@ -305,7 +305,7 @@ async fn forget_sessions(registry: &Registry, sessions: &Sessions) -> Result<(),
         }
         let key = keys::session(&node);
         // The guard keeps the record of a session that has begun meanwhile.
-        registry.storage.txn(vec![Guard::new(key.clone(), revision)], vec![Write::Delete(key)]).await?;
+        registry.storage.txn(vec![Guard::new(key.clone(), revision)], vec![KeyWrite::Delete(key)]).await?;
     }
     Ok(())
 }

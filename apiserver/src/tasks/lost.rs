@@ -13,7 +13,7 @@ use std::{
 
 use minipod_api_types::{ClusterView as _, Job, PodReplacementPolicy};
 use minipod_apiserver_cache::entry::CachedObject;
-use minipod_apiserver_storage::{Guard, Write, error::ApiError, keys, planted::Bug};
+use minipod_apiserver_storage::{Guard, KeyWrite, error::ApiError, keys, planted::Bug};
 use minipod_apiserver_tunnels::sessions::Sessions;
 use minipod_apiserver_write::{
     events::Recorder,
@@ -166,7 +166,7 @@ impl<'a> Remover<'a> {
         }
         for (node, revision) in cache.orphaned_leases() {
             let key = keys::node_lease(&node);
-            storage.txn(vec![Guard::new(key.clone(), revision)], vec![Write::Delete(key)]).await?;
+            storage.txn(vec![Guard::new(key.clone(), revision)], vec![KeyWrite::Delete(key)]).await?;
         }
         Ok(())
     }

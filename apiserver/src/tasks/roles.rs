@@ -6,7 +6,7 @@ use std::sync::Arc;
 use futures_util::future::join_all;
 use minipod_apiserver_auth::roles::{KINDS, cluster_objects, objects};
 use minipod_apiserver_cache::entry::CachedObject;
-use minipod_apiserver_storage::{Guard, Write, error::ApiError, keys};
+use minipod_apiserver_storage::{Guard, KeyWrite, error::ApiError, keys};
 use minipod_apiserver_write::chain::WriteChain;
 use minipod_identity::rbac::{ClusterObjects, ClusterRole, aggregate, due_defaults, external_ips_for_all, reconcile};
 use minipod_proto::{
@@ -78,7 +78,7 @@ async fn keep_external_ips(chain: &WriteChain) -> Result<(), ApiError> {
             chain.create_if_missing(binding).await?;
         }
     }
-    chain.registry.storage.txn(vec![Guard::new(key.clone(), 0)], vec![Write::Put(key, b"decided".to_vec())]).await?;
+    chain.registry.storage.txn(vec![Guard::new(key.clone(), 0)], vec![KeyWrite::Put(key, b"decided".to_vec())]).await?;
     Ok(())
 }
 

@@ -4,7 +4,7 @@
 use std::{collections::HashMap, sync::Arc, time::Duration};
 
 use minipod_apiserver_storage::{
-    Guard, Item, Outcome, Storage, StoreError, Write,
+    CommitOutcome, Guard, Item, KeyWrite, Storage, StoreError,
     keys::{self, Parsed},
 };
 use minipod_apiserver_tunnels::sessions::{Ending, Sessions};
@@ -60,9 +60,9 @@ impl SettingsTask {
             let chosen = decide(stored.as_ref(), &self.own, &in_use);
             if stored.as_ref() != Some(&chosen) {
                 let unchanged = Guard::new(keys::SETTINGS, item.map_or(0, |item| item.revision));
-                match storage.txn(vec![unchanged], vec![Write::Put(keys::SETTINGS.into(), chosen.encode())]).await {
-                    Ok(Outcome::Done { .. }) => {}
-                    Ok(Outcome::Lost { .. }) => continue,
+                match storage.txn(vec![unchanged], vec![KeyWrite::Put(keys::SETTINGS.into(), chosen.encode())]).await {
+                    Ok(CommitOutcome::Done { .. }) => {}
+                    Ok(CommitOutcome::Lost { .. }) => continue,
                     Err(StoreError::Full { .. }) => {
                         // The server must work all the same, because users free the store through it.
                         self.adopt(chosen.values);

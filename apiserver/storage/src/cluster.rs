@@ -1,7 +1,7 @@
 //! The id of the cluster in the store. Node agents compare it, so that they do not end their pods when the store has
 //! been replaced by an empty one.
 
-use crate::{Guard, Item, Outcome, PREFIX, Storage, StoreError, Write};
+use crate::{CommitOutcome, Guard, Item, KeyWrite, PREFIX, Storage, StoreError};
 
 /// The key of the id. Snapshots of the store carry it, so a restored store is the same cluster.
 fn key() -> Vec<u8> {
@@ -41,10 +41,10 @@ impl Storage {
     /// Writes a random id and returns it. If another API server has just written an id, returns that id instead.
     async fn name_cluster(&self) -> Result<String, StoreError> {
         let id = uuid::Uuid::new_v4().to_string();
-        let write = Write::Put(key(), id.clone().into_bytes());
+        let write = KeyWrite::Put(key(), id.clone().into_bytes());
         match self.txn(vec![Guard::new(key(), 0)], vec![write]).await? {
-            Outcome::Done { .. } => Ok(id),
-            Outcome::Lost { present } => present.into_iter().flatten().next().map(text).ok_or_else(|| {
+            CommitOutcome::Done { .. } => Ok(id),
+            CommitOutcome::Lost { present } => present.into_iter().flatten().next().map(text).ok_or_else(|| {
                 let detail = "the cluster's id was there and is gone again".to_owned();
                 StoreError::Unavailable { operation: "read the cluster's id", detail }
             }),

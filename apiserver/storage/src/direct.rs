@@ -6,7 +6,7 @@ use minipod_store::{
     wire::{Compare, DeleteRange, Op, Put, Range, Target, Txn},
 };
 
-use crate::{Guard, Item, Outcome, Part, Write};
+use crate::{CommitOutcome, Guard, Item, KeyWrite, Part};
 
 /// A guard compares the revision of a key's last write. In etcd's rpc.proto, `MOD` is the value of
 /// `Compare.CompareTarget.MOD`, and `MOD_REVISION` is the number of the field `Compare.mod_revision`.
@@ -36,10 +36,10 @@ pub fn get(key: &[u8]) -> Txn<'_> {
     Txn { success: vec![read(key)], ..Txn::default() }
 }
 
-fn change(write: &Write) -> Op<'_> {
+fn change(write: &KeyWrite) -> Op<'_> {
     match write {
-        Write::Put(key, value) => Op::Put(Put { key, value, ..Put::default() }),
-        Write::Delete(key) => Op::DeleteRange(DeleteRange { key, ..DeleteRange::default() }),
+        KeyWrite::Put(key, value) => Op::Put(Put { key, value, ..Put::default() }),
+        KeyWrite::Delete(key) => Op::DeleteRange(DeleteRange { key, ..DeleteRange::default() }),
     }
 }
 
@@ -49,11 +49,11 @@ pub fn each(parts: &[Part]) -> Txn<'_> {
 }
 
 /// Translates the store's answer. `revision` is the revision of the transaction.
-pub fn outcome(answer: Answer, revision: i64) -> Outcome {
+pub fn outcome(answer: Answer, revision: i64) -> CommitOutcome {
     if answer.succeeded {
-        return Outcome::Done { revision };
+        return CommitOutcome::Done { revision };
     }
-    Outcome::Lost { present: items(answer).collect() }
+    CommitOutcome::Lost { present: items(answer).collect() }
 }
 
 /// The item that each read of a transaction has found.
@@ -65,7 +65,7 @@ pub fn items(answer: Answer) -> impl Iterator<Item = Option<Item>> {
 }
 
 /// Translates the answer to a transaction that [`each`] made.
-pub fn outcomes(answer: Answer, revision: i64) -> impl Iterator<Item = Outcome> {
+pub fn outcomes(answer: Answer, revision: i64) -> impl Iterator<Item = CommitOutcome> {
     answer.done.into_iter().filter_map(move |done| match done {
         Done::Txn(answer) => Some(outcome(answer, revision)),
         Done::Found(_) | Done::Changed => None,

@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 use minipod_apiserver_pki::keyring::{Key, SharedKeyring, is_encrypted};
 use prost::Message;
 
-use crate::{Guard, Item, Outcome, Part, Storage, StoreError, Write};
+use crate::{CommitOutcome, Guard, Item, KeyWrite, Part, Storage, StoreError};
 
 /// The prefix under which the store keeps Secrets.
 pub const SECRETS: &str = "/minipod/secrets/";
@@ -41,8 +41,8 @@ pub struct Encryption {
 
 impl Encryption {
     /// The write that stores the record.
-    pub fn write(&self) -> Write {
-        Write::Put(ENCRYPTION.into(), self.encode_to_vec())
+    pub fn write(&self) -> KeyWrite {
+        KeyWrite::Put(ENCRYPTION.into(), self.encode_to_vec())
     }
 }
 
@@ -62,7 +62,7 @@ pub(super) fn decrypt(keys: &SharedKeyring, key: &[u8], value: &mut Vec<u8>) {
 impl Part {
     /// Whether this transaction writes a Secret, and so has to go through [`Storage::encrypt`].
     pub fn writes_secret(&self) -> bool {
-        self.writes.iter().any(|write| matches!(write, Write::Put(key, _) if key.starts_with(SECRETS.as_bytes())))
+        self.writes.iter().any(|write| matches!(write, KeyWrite::Put(key, _) if key.starts_with(SECRETS.as_bytes())))
     }
 }
 
@@ -83,8 +83,8 @@ impl Storage {
         item
     }
 
-    pub(super) fn decrypted_outcome(&self, mut outcome: Outcome) -> Outcome {
-        if let Outcome::Lost { present } = &mut outcome {
+    pub(super) fn decrypted_outcome(&self, mut outcome: CommitOutcome) -> CommitOutcome {
+        if let CommitOutcome::Lost { present } = &mut outcome {
             present.iter_mut().flatten().for_each(|item| decrypt(&self.keys, &item.key, &mut item.value));
         }
         outcome
@@ -120,7 +120,7 @@ impl Storage {
         let (key, guard) = self.key_for_writes().await?;
         part.guards.push(guard);
         for write in &mut part.writes {
-            if let (Some(key), Write::Put(store_key, value)) = (&key, write)
+            if let (Some(key), KeyWrite::Put(store_key, value)) = (&key, write)
                 && store_key.starts_with(SECRETS.as_bytes())
             {
                 *value = key.encrypt(store_key, value).map_err(refused)?;

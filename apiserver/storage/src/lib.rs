@@ -35,7 +35,7 @@ pub use etcd_access::EtcdAccess;
 pub use feed::{Batch, Feed, RawEvent, following};
 use store_error::read_error;
 pub use store_error::{ADVICE, ETCD_ADVICE, StoreError};
-pub use transaction::{Guard, Outcome, Part, Write};
+pub use transaction::{CommitOutcome, Guard, KeyWrite, Part};
 
 /// The prefix of all of minipod's keys.
 pub const PREFIX: &str = "/minipod/";

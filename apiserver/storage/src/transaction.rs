@@ -32,7 +32,7 @@ impl Guard {
 /// A change of a transaction.
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[allow(missing_docs)]
-pub enum Write {
+pub enum KeyWrite {
     /// Sets a key (the first field) to a value (the second field).
     Put(Vec<u8>, Vec<u8>),
     /// Deletes a key.
@@ -46,12 +46,12 @@ pub struct Part {
     /// The conditions, which must all hold.
     pub guards: Vec<Guard>,
     /// The changes, which are written together.
-    pub writes: Vec<Write>,
+    pub writes: Vec<KeyWrite>,
 }
 
 /// How a transaction ended.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Outcome {
+pub enum CommitOutcome {
     /// All guards held, and everything was written.
     Done {
         /// The revision of the writes.
@@ -69,7 +69,7 @@ impl Storage {
     ///
     /// # Errors
     /// [`StoreError::Uncertain`] if the writes may have happened. After any other error they have not.
-    pub async fn txn(&self, guards: Vec<Guard>, writes: Vec<Write>) -> Result<Outcome, StoreError> {
+    pub async fn txn(&self, guards: Vec<Guard>, writes: Vec<KeyWrite>) -> Result<CommitOutcome, StoreError> {
         let part = Part { guards, writes };
         if let Some(own) = &self.own {
             let (revision, answer) = transact_embedded(own, &direct::txn(&part)).await?;
@@ -84,12 +84,12 @@ impl Storage {
     ///
     /// # Errors
     /// As [`Storage::txn`].
-    pub async fn put(&self, writes: Vec<Write>) -> Result<i64, StoreError> {
+    pub async fn put(&self, writes: Vec<KeyWrite>) -> Result<i64, StoreError> {
         match self.txn(Vec::new(), writes).await? {
-            Outcome::Done { revision } => Ok(revision),
+            CommitOutcome::Done { revision } => Ok(revision),
             // This does not happen: a transaction is lost only if one of its guards does not hold, and this one has no
             // guards.
-            Outcome::Lost { .. } => {
+            CommitOutcome::Lost { .. } => {
                 let detail = "a transaction without a condition did not hold".to_owned();
                 Err(StoreError::Refused { operation: "write", detail })
             }
@@ -102,8 +102,8 @@ impl Storage {
     ///
     /// # Errors
     /// As [`Storage::txn`], for all parts together.
-    pub async fn txn_each(&self, parts: &[Part]) -> Result<Vec<Outcome>, StoreError> {
-        let outcomes: Vec<Outcome> = if let Some(own) = &self.own {
+    pub async fn txn_each(&self, parts: &[Part]) -> Result<Vec<CommitOutcome>, StoreError> {
+        let outcomes: Vec<CommitOutcome> = if let Some(own) = &self.own {
             let (revision, answer) = transact_embedded(own, &direct::each(parts)).await?;
             direct::outcomes(answer, revision).collect()
         } else {
@@ -143,17 +143,17 @@ fn transaction(part: Part) -> Txn {
     let writes: Vec<TxnOp> = writes
         .into_iter()
         .map(|write| match write {
-            Write::Put(key, value) => TxnOp::put(key, value, None),
-            Write::Delete(key) => TxnOp::delete(key, None),
+            KeyWrite::Put(key, value) => TxnOp::put(key, value, None),
+            KeyWrite::Delete(key) => TxnOp::delete(key, None),
         })
         .collect();
     Txn::new().when(compares).and_then(writes).or_else(present)
 }
 
 /// Translates the store's answer. `revision` is the revision of the transaction.
-fn outcome(answer: &TxnResponse, revision: i64) -> Outcome {
+fn outcome(answer: &TxnResponse, revision: i64) -> CommitOutcome {
     if answer.succeeded() {
-        return Outcome::Done { revision };
+        return CommitOutcome::Done { revision };
     }
-    Outcome::Lost { present: answer.op_responses().into_iter().map(read_item).collect() }
+    CommitOutcome::Lost { present: answer.op_responses().into_iter().map(read_item).collect() }
 }

@@ -1,6 +1,6 @@
 //! Tests of what the API server adds to a new pod, and of pods that name their node.
 
-use minipod_apiserver_storage::{Storage, Write, keys};
+use minipod_apiserver_storage::{KeyWrite, Storage, keys};
 use minipod_proto::{
     Kind, Resource,
     v1::{Object, Pod},
@@ -107,7 +107,7 @@ async fn only_the_namespaces_of_an_upgraded_cluster_get_no_variables_of_services
 
     // An earlier release has written the namespace, but not this key.
     let storage = Storage::connect(&[secure.cluster.etcd.address()], &Default::default(), 128).expect("the store");
-    storage.txn(Vec::new(), vec![Write::Delete(keys::service_links_decided())]).await.expect("deleted");
+    storage.txn(Vec::new(), vec![KeyWrite::Delete(keys::service_links_decided())]).await.expect("deleted");
     let upgraded = Server::start(config(&secure.cluster.etcd)).await;
     let create_namespace = async |server: &Server, name: &str| {
         let request = support::create(object("Namespace", &format!("name: {name}"), ""));

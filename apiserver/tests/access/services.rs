@@ -1,6 +1,6 @@
 //! The addresses and ports that a Service may take, and the right for `externalIPs`.
 
-use minipod_apiserver_storage::{Storage, Write, keys};
+use minipod_apiserver_storage::{KeyWrite, Storage, keys};
 use minipod_client::{Client, ClientError};
 use minipod_proto::{Kind, v1::Object};
 
@@ -100,7 +100,7 @@ async fn an_upgraded_cluster_keeps_external_ips_for_all() {
     refused(create().await, "cannot use externalips");
 
     // Version 0.1.1 has written the default roles, but not this key.
-    storage.txn(Vec::new(), vec![Write::Delete(keys::external_ips_decided())]).await.expect("deleted");
+    storage.txn(Vec::new(), vec![KeyWrite::Delete(keys::external_ips_decided())]).await.expect("deleted");
     let _upgraded = Server::start(config(&secure.cluster.etcd)).await;
     eventually("the right", || async { create().await.map_err(|error| error.to_string()) }).await;
 }
@@ -156,7 +156,7 @@ async fn the_health_port_of_an_earlier_release_takes_and_frees_no_port() {
         json["spec"]["healthCheckNodePort"] = port.into();
         let mut stored = Object::from_json(Kind::Service, json).expect("a Service");
         stored.meta_mut().expect("metadata").annotations.clear();
-        let write = Write::Put(keys::object(Kind::Service, &stored.key()), stored.encode_inner());
+        let write = KeyWrite::Put(keys::object(Kind::Service, &stored.key()), stored.encode_inner());
         storage.txn(Vec::new(), vec![write]).await.expect("stored");
     }
     // A list waits until the cache has these Services.

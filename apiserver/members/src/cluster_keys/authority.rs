@@ -8,7 +8,7 @@ use minipod_apiserver_pki::{
     PkiError, create,
     keyring::{Key, PUT_BACK},
 };
-use minipod_apiserver_storage::{Encryption, Guard, Outcome, Write, error::ApiError, keys};
+use minipod_apiserver_storage::{CommitOutcome, Encryption, Guard, KeyWrite, error::ApiError, keys};
 use minipod_identity::{authority::Authority, tls::fingerprint, token::TokenKey};
 use minipod_proto::v1::SharedFilesResponse as SharedFiles;
 
@@ -101,15 +101,15 @@ impl Keeper {
     /// transaction turns on the encryption of Secrets.
     async fn publish(&self, own: &SharedFiles) -> Result<(), ApiError> {
         let mut writes = vec![
-            Write::Put(keys::authority(), own.authority_certificate.clone().into_bytes()),
-            Write::Put(keys::token_key(), encrypted_token_key(own)?),
+            KeyWrite::Put(keys::authority(), own.authority_certificate.clone().into_bytes()),
+            KeyWrite::Put(keys::token_key(), encrypted_token_key(own)?),
         ];
         let (record, unchanged) = self.storage.encryption().await?;
         if record.is_awaited {
             let key = keys_of(own)?.ids().pop().map_or_else(|| self.make_key().map(|key| key.id), Ok)?;
             writes.push(Encryption { key: Some(key), ..Encryption::default() }.write());
         }
-        if let Outcome::Done { .. } =
+        if let CommitOutcome::Done { .. } =
             self.storage.txn(vec![Guard::new(keys::authority(), 0), unchanged], writes).await?
         {
             tracing::info!(dir = %self.settings.dir.display(), "this server's keys are the cluster's; keep a copy of them");

@@ -8,7 +8,7 @@ use std::{collections::BTreeSet, time::Duration};
 
 use futures_util::future::join_all;
 use minipod_apiserver_cache::ReplicaSeen;
-use minipod_apiserver_storage::{Guard, Write, error::ApiError, keys};
+use minipod_apiserver_storage::{Guard, KeyWrite, error::ApiError, keys};
 use minipod_proto::Kind;
 use minipod_proto::v1::{
     KeyStateResponse, SharedFilesRequest, SharedFilesResponse as SharedFiles, WhoAmIRequest,
@@ -57,7 +57,7 @@ impl Keeper {
     /// too.
     pub(super) async fn introduce(&self) {
         let key = keys::replica(&self.identity.id);
-        let write = Write::Put(key.clone(), self.identity.summary(Vec::new()).encode_to_vec());
+        let write = KeyWrite::Put(key.clone(), self.identity.summary(Vec::new()).encode_to_vec());
         if !self.cache.replicas().contains_key(&self.identity.id)
             && let Err(error) = self.storage.txn(vec![Guard::new(key, 0)], vec![write]).await
         {

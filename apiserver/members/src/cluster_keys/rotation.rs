@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 use futures_util::{StreamExt as _, TryStreamExt as _, stream};
 use minipod_apiserver_pki::{PkiError, keyring::Key};
 use minipod_apiserver_storage::{
-    ENCRYPTION, Encryption, Guard, Item, Outcome, SECRETS, StoreError, Write, error::ApiError, is_locked, keys,
+    CommitOutcome, ENCRYPTION, Encryption, Guard, Item, KeyWrite, SECRETS, StoreError, error::ApiError, is_locked, keys,
 };
 use minipod_proto::v1::{KeyStateResponse, RotateKeyResponse};
 use minipod_store::replica::run::with_causes;
@@ -96,8 +96,8 @@ impl Keeper {
     /// record.
     async fn record(&self, record: Encryption, unchanged: Guard) -> Result<Guard, ApiError> {
         match self.storage.txn(vec![unchanged], vec![record.write()]).await? {
-            Outcome::Done { revision } => Ok(Guard::new(ENCRYPTION, revision)),
-            Outcome::Lost { .. } => {
+            CommitOutcome::Done { revision } => Ok(Guard::new(ENCRYPTION, revision)),
+            CommitOutcome::Lost { .. } => {
                 Err(ApiError::Overtaken("another rotation has begun, and takes the place of this one".into()))
             }
         }
@@ -127,13 +127,13 @@ impl Keeper {
     async fn discard(&self, lost: Vec<Item>, done: &mut RotateKeyResponse) -> Result<(), ApiError> {
         for items in lost.chunks(self.storage.max_ops()) {
             let guards = items.iter().map(|item| Guard::new(item.key.clone(), item.revision)).collect();
-            let writes = items.iter().map(|item| Write::Delete(item.key.clone())).collect();
-            if let Outcome::Done { .. } = self.storage.txn(guards, writes).await? {
+            let writes = items.iter().map(|item| KeyWrite::Delete(item.key.clone())).collect();
+            if let CommitOutcome::Done { .. } = self.storage.txn(guards, writes).await? {
                 done.discarded.extend(items.iter().map(name));
             }
         }
         if self.slot.get().is_none() && self.is_authority_lost().await? {
-            self.storage.put(vec![Write::Delete(keys::authority())]).await?;
+            self.storage.put(vec![KeyWrite::Delete(keys::authority())]).await?;
             done.warnings.push(NEW_AUTHORITY.to_owned());
         }
         Ok(())
@@ -149,7 +149,7 @@ impl Keeper {
             let guards = vec![Guard::new(item.key.clone(), item.revision), is_current.clone()];
             // A failed guard needs no retry. Either a client has changed the Secret, which used the new key, or a newer
             // rotation has begun and will encrypt it.
-            self.storage.txn(guards, vec![Write::Put(item.key, value)]).await?;
+            self.storage.txn(guards, vec![KeyWrite::Put(item.key, value)]).await?;
             Ok(())
         };
         let written = stream::iter(self.secrets().await?).map(encrypt).buffer_unordered(CONCURRENT_WRITES);

@@ -9,7 +9,7 @@ use std::{
 };
 
 use minipod_apiserver_cache::entry::CachedObject;
-use minipod_apiserver_storage::{Guard, Outcome, Part, Write, error::ApiError, keys};
+use minipod_apiserver_storage::{CommitOutcome, Guard, KeyWrite, Part, error::ApiError, keys};
 use minipod_apiserver_write::{
     chain::WriteChain,
     registry::{Registry, Verdict, concerns_storage, encode},
@@ -153,10 +153,10 @@ impl AttachmentController {
             };
             let key = keys::object(kind, &name);
             let guards = vec![Guard::new(keys::ATTACHMENTS, last_revision), Guard::new(key.clone(), 0)];
-            let writes = vec![Write::Put(keys::ATTACHMENTS.into(), Vec::new()), Write::Put(key, value)];
+            let writes = vec![KeyWrite::Put(keys::ATTACHMENTS.into(), Vec::new()), KeyWrite::Put(key, value)];
             match registry.write_batched(Part { guards, writes }).await? {
-                Outcome::Done { revision } => last_revision = revision,
-                Outcome::Lost { .. } => {
+                CommitOutcome::Done { revision } => last_revision = revision,
+                CommitOutcome::Lost { .. } => {
                     return Err(ApiError::Overtaken("another server has attached a volume".into()));
                 }
             }

@@ -5,7 +5,7 @@
 
 use futures_util::{StreamExt, TryStreamExt, stream};
 use minipod_apiserver_storage::{
-    Guard, Write,
+    Guard, KeyWrite,
     error::{ApiError, unless_gone},
     keys,
 };
@@ -55,7 +55,7 @@ async fn mark_once(registry: &Registry) -> Result<(), ApiError> {
     if registry.storage.get(key.clone()).await?.0.is_none() {
         let writes = stream::iter(names).map(|name| mark(registry, name));
         writes.buffer_unordered(CONCURRENT_WRITES).try_collect::<()>().await?;
-        registry.storage.txn(vec![Guard::new(key.clone(), 0)], vec![Write::Put(key, b"decided".to_vec())]).await?;
+        registry.storage.txn(vec![Guard::new(key.clone(), 0)], vec![KeyWrite::Put(key, b"decided".to_vec())]).await?;
     }
     // The next pod must find the annotations in the cache.
     registry.catch_up().await

@@ -8,7 +8,7 @@ use std::{collections::BTreeSet, ops::Range};
 
 use minipod_api_types::{Service, ServiceSpec, service_traffic};
 use minipod_apiserver_cache::entry::CachedObject;
-use minipod_apiserver_storage::{Guard, Outcome, Part, Write, error::ApiError, keys};
+use minipod_apiserver_storage::{CommitOutcome, Guard, KeyWrite, Part, error::ApiError, keys};
 use minipod_proto::{
     Kind,
     v1::{Object, ObjectMeta},
@@ -55,10 +55,10 @@ impl AddressChange {
     pub(super) fn add_to(&self, key: &str, part: &mut Part) {
         for taken in self.after.difference(&self.before).map(|address| keys::service_address(address)) {
             part.guards.push(Guard::new(taken.clone(), 0));
-            part.writes.push(Write::Put(taken, key.into()));
+            part.writes.push(KeyWrite::Put(taken, key.into()));
         }
         part.writes
-            .extend(self.before.difference(&self.after).map(|freed| Write::Delete(keys::service_address(freed))));
+            .extend(self.before.difference(&self.after).map(|freed| KeyWrite::Delete(keys::service_address(freed))));
     }
 }
 
@@ -76,15 +76,15 @@ impl Registry {
         let mut transaction = self.transaction(kind, &key, old, Some(new), namespace, None).await?;
         addresses.add_to(&key, &mut transaction.part);
         match transaction.run(self).await? {
-            Outcome::Done { revision } => Ok(Some(revision)),
-            Outcome::Lost { .. } if old.is_some() => {
+            CommitOutcome::Done { revision } => Ok(Some(revision)),
+            CommitOutcome::Lost { .. } if old.is_some() => {
                 self.conflicts.increment();
                 Ok(None)
             }
-            Outcome::Lost { present } if matches!(present.first(), Some(Some(_))) => {
+            CommitOutcome::Lost { present } if matches!(present.first(), Some(Some(_))) => {
                 Err(ApiError::Exists { kind, key })
             }
-            Outcome::Lost { .. } => self.catch_up().await.map(|()| None),
+            CommitOutcome::Lost { .. } => self.catch_up().await.map(|()| None),
         }
     }
 }

@@ -8,7 +8,7 @@ use std::{borrow::Cow, sync::Arc, time::Duration};
 
 use minipod_apiserver_cache::{DecodedValue, NodeIdentity, entry::CachedObject};
 use minipod_apiserver_storage::{
-    Guard, Item, Outcome, Part, Write,
+    CommitOutcome, Guard, Item, KeyWrite, Part,
     error::ApiError,
     keys,
     ledger::{self, Charge, Ledger, Refusal},
@@ -56,9 +56,11 @@ struct LedgerWrite {
 
 impl Transaction {
     /// Sends the transaction.
-    pub(super) async fn run(self, registry: &Registry) -> Result<Outcome, ApiError> {
+    pub(super) async fn run(self, registry: &Registry) -> Result<CommitOutcome, ApiError> {
         let outcome = registry.write_batcher.txn(self.part).await?;
-        if let (Outcome::Done { revision }, Some(LedgerWrite { node, next, writer })) = (&outcome, self.ledger_write) {
+        if let (CommitOutcome::Done { revision }, Some(LedgerWrite { node, next, writer })) =
+            (&outcome, self.ledger_write)
+        {
             registry.write_locks.wrote(&node, next, *revision);
             drop(writer);
         }
@@ -122,13 +124,13 @@ impl Registry {
             // Without this, `encode` would copy the object.
             new.iter_mut().filter_map(|new| new.meta_mut()).for_each(|meta| meta.resource_version.clear());
             match self.write(kind, key, Some(&entry), new.as_deref(), guard.cloned(), ledger_hint.take()).await? {
-                Outcome::Done { revision } => {
+                CommitOutcome::Done { revision } => {
                     let gone = new.is_none();
                     let mut object = new.map_or_else(|| entry.object.clone(), |new| *new);
                     stamp(&mut object, revision);
                     return Ok(Written { object, revision, gone });
                 }
-                Outcome::Lost { present } => {
+                CommitOutcome::Lost { present } => {
                     self.conflicts.increment();
                     let mut present = present.into_iter();
                     let object = present.next().flatten();
@@ -161,8 +163,8 @@ impl Registry {
         let mut ledger_hint = None;
         for _ in 0..ATTEMPTS {
             let mut present = match self.write(kind, &old.key, Some(old), new, None, ledger_hint.take()).await? {
-                Outcome::Done { revision } => return Ok(Some(revision)),
-                Outcome::Lost { present } => present.into_iter(),
+                CommitOutcome::Done { revision } => return Ok(Some(revision)),
+                CommitOutcome::Lost { present } => present.into_iter(),
             };
             self.conflicts.increment();
             let is_unchanged = present.next().flatten().is_some_and(|item| item.revision == old.revision);
@@ -209,18 +211,18 @@ impl Registry {
                 Some(object) => self.write(kind, key, None, Some(object), extra, ledger_hint.take()).await?,
                 None => {
                     let guards = std::iter::once(Guard::new(object_key.clone(), 0)).chain(extra).collect();
-                    let writes = vec![Write::Put(object_key.clone(), value.clone())];
+                    let writes = vec![KeyWrite::Put(object_key.clone(), value.clone())];
                     self.write_batcher.txn(Part { guards, writes }).await?
                 }
             };
             match outcome {
-                Outcome::Done { revision } => {
+                CommitOutcome::Done { revision } => {
                     if let Some(note) = note {
                         note.written();
                     }
                     return Ok(Stored { kind, key: key.to_owned(), uid, value, revision });
                 }
-                Outcome::Lost { present } => {
+                CommitOutcome::Lost { present } => {
                     self.conflicts.increment();
                     let mut present = present.into_iter();
                     if present.next().flatten().is_some() {
@@ -250,7 +252,7 @@ impl Registry {
         Err(ApiError::Stale { kind, key: key.to_owned(), detail })
     }
 
-    /// Makes one attempt to write an object. After a conflict, [`Outcome::Lost`] lists the current values in the order
+    /// Makes one attempt to write an object. After a conflict, [`CommitOutcome::Lost`] lists the current values in the order
     /// of the guards: the object, `extra`, the ledger.
     async fn write(
         &self,
@@ -260,7 +262,7 @@ impl Registry {
         new: Option<&Object>,
         extra: Option<Guard>,
         ledger_hint: Option<Option<Item>>,
-    ) -> Result<Outcome, ApiError> {
+    ) -> Result<CommitOutcome, ApiError> {
         let mut transaction = self.transaction(kind, key, old, new, extra, ledger_hint).await?;
         if kind == Kind::Service {
             AddressChange::between(old, new).add_to(key, &mut transaction.part);
@@ -283,8 +285,8 @@ impl Registry {
         let mut guards = vec![Guard::new(object_key.clone(), old.map_or(0, |old| old.revision))];
         guards.extend(extra);
         let mut writes = vec![match new {
-            Some(object) => Write::Put(object_key, encode(kind, key, object)?),
-            None => Write::Delete(object_key),
+            Some(object) => KeyWrite::Put(object_key, encode(kind, key, object)?),
+            None => KeyWrite::Delete(object_key),
         }];
         let mut identity_guard = None;
         if kind == Kind::Node && new.is_none() {
@@ -292,7 +294,7 @@ impl Registry {
             let (identity, unchanged) = Box::pin(NodeIdentity::read(&self.storage, key)).await?;
             let identity = identity.removed(self.now().unix_ms().saturating_mul(1_000));
             identity_guard = Some(unchanged);
-            writes.push(Write::Put(keys::node_identity(key), identity.encode_to_vec()));
+            writes.push(KeyWrite::Put(keys::node_identity(key), identity.encode_to_vec()));
         }
         let mut ledger_write = None;
         if let Some((node, change)) = ledger_change(old.map(|old| &*old.object), new)? {
@@ -306,8 +308,8 @@ impl Registry {
             }
             if let Some(next) = next {
                 writes.push(match &next {
-                    Some(ledger) => Write::Put(keys::ledger(&node), ledger.encode_to_vec()),
-                    None => Write::Delete(keys::ledger(&node)),
+                    Some(ledger) => KeyWrite::Put(keys::ledger(&node), ledger.encode_to_vec()),
+                    None => KeyWrite::Delete(keys::ledger(&node)),
                 });
                 ledger_write = Some(LedgerWrite { writer, node, next: next.map(Arc::new) });
             }

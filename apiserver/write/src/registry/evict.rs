@@ -10,7 +10,7 @@
 use std::time::Duration;
 
 use minipod_apiserver_cache::Budgeted;
-use minipod_apiserver_storage::{Guard, Outcome, Write, error::ApiError, keys};
+use minipod_apiserver_storage::{CommitOutcome, Guard, KeyWrite, error::ApiError, keys};
 use minipod_component_base::backoff::Backoff;
 use minipod_proto::{
     Kind, Resource,
@@ -104,9 +104,9 @@ impl Registry {
                 transaction.part.guards.push(Guard::new(budget_key(key), *revision));
             }
             for (key, object) in &charge.budget_updates {
-                transaction.part.writes.push(Write::Put(budget_key(key), object.encode_inner()));
+                transaction.part.writes.push(KeyWrite::Put(budget_key(key), object.encode_inner()));
             }
-            if let Outcome::Done { revision } = transaction.run(self).await? {
+            if let CommitOutcome::Done { revision } = transaction.run(self).await? {
                 stamp(&mut pod, revision);
                 return Ok(DeleteResponse { object: Some(pod), gone });
             }

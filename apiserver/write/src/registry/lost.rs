@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use minipod_apiserver_cache::entry::CachedObject;
 use minipod_apiserver_kinds::{self as kinds, WriteContext};
-use minipod_apiserver_storage::{Guard, Outcome, error::ApiError};
+use minipod_apiserver_storage::{CommitOutcome, Guard, error::ApiError};
 use minipod_component_base::trace::{PodName, Span};
 use minipod_proto::{
     Kind, Resource, claim_data,
@@ -59,8 +59,8 @@ impl Registry {
         let mut transaction = self.transaction(Kind::Pod, &entry.key, Some(entry), new, None, None).await?;
         transaction.part.guards.extend_from_slice(guards);
         Ok(match transaction.run(self).await? {
-            Outcome::Done { .. } => verdict,
-            Outcome::Lost { .. } => Verdict::Keep,
+            CommitOutcome::Done { .. } => verdict,
+            CommitOutcome::Lost { .. } => Verdict::Keep,
         })
     }
 }

@@ -36,7 +36,7 @@ use minipod_apiserver_cache::{
     entry::{self, CachedObject},
 };
 use minipod_apiserver_storage::{
-    Outcome, Part, Storage, StoreError, error::ApiError, keys, ledger::writers::WriteLocks, space::Space,
+    CommitOutcome, Part, Storage, StoreError, error::ApiError, keys, ledger::writers::WriteLocks, space::Space,
 };
 use minipod_component_base::metrics::Registry as Metrics;
 use minipod_proto::{
@@ -166,7 +166,7 @@ impl Registry {
 
     /// Writes `part` in one transaction together with other pending writes. Each part succeeds or fails independently
     /// of the others.
-    pub async fn write_batched(&self, part: Part) -> Result<Outcome, StoreError> {
+    pub async fn write_batched(&self, part: Part) -> Result<CommitOutcome, StoreError> {
         self.write_batcher.txn(part).await
     }
 

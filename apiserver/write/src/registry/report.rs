@@ -9,7 +9,7 @@ use minipod_apiserver_cache::{
     entry::{CachedObject, Outline, Standing, pod_bytes},
 };
 use minipod_apiserver_kinds::pod::merge_report;
-use minipod_apiserver_storage::{Guard, Outcome, Part, Write, error::ApiError, keys};
+use minipod_apiserver_storage::{CommitOutcome, Guard, KeyWrite, Part, error::ApiError, keys};
 use minipod_proto::{
     Kind,
     v1::{Object, PodStatus},
@@ -63,13 +63,13 @@ impl Registry {
     pub async fn write_usual_report(&self, report: UsualReport, session: &Guard) -> Result<Option<i64>, ApiError> {
         let UsualReport { pod, value, outline } = report;
         let note = self.cache.note(pod.key.clone(), &value, DecodedValue::Outline(outline));
-        let writes = vec![Write::Put(pod.key.clone(), value)];
+        let writes = vec![KeyWrite::Put(pod.key.clone(), value)];
         match self.write_batcher.txn(Part { guards: vec![pod, session.clone()], writes }).await? {
-            Outcome::Done { revision } => {
+            CommitOutcome::Done { revision } => {
                 note.written();
                 Ok(Some(revision))
             }
-            Outcome::Lost { .. } => {
+            CommitOutcome::Lost { .. } => {
                 self.conflicts.increment();
                 Ok(None)
             }

@@ -14,7 +14,7 @@ use std::{
     time::{Duration, Instant},
 };
 
-use minipod_apiserver_storage::{Outcome, Part, Storage, StoreError, Write};
+use minipod_apiserver_storage::{CommitOutcome, KeyWrite, Part, Storage, StoreError};
 use minipod_component_base::metrics::{Counter, Registry as Metrics};
 use tokio::sync::oneshot;
 
@@ -49,7 +49,7 @@ struct Queue {
 struct Waiting {
     part: Part,
     since: Instant,
-    answer: oneshot::Sender<Result<Outcome, StoreError>>,
+    answer: oneshot::Sender<Result<CommitOutcome, StoreError>>,
 }
 
 impl WriteBatcher {
@@ -66,7 +66,7 @@ impl WriteBatcher {
     ///
     /// # Errors
     /// As [`Storage::txn`].
-    pub async fn txn(self: &Arc<WriteBatcher>, mut part: Part) -> Result<Outcome, StoreError> {
+    pub async fn txn(self: &Arc<WriteBatcher>, mut part: Part) -> Result<CommitOutcome, StoreError> {
         if part.writes_secret() {
             // Secrets are encrypted here, because every write of an object passes through this function. The future is
             // boxed, so that it does not enlarge the writes of other kinds.
@@ -147,7 +147,7 @@ impl WriteBatcher {
 
     /// Sends the parts one by one after the store has refused them together and written nothing. Now only the part that
     /// caused the refusal fails.
-    async fn one_by_one(&self, parts: Vec<Part>, answers: Vec<oneshot::Sender<Result<Outcome, StoreError>>>) {
+    async fn one_by_one(&self, parts: Vec<Part>, answers: Vec<oneshot::Sender<Result<CommitOutcome, StoreError>>>) {
         for (part, answer) in parts.into_iter().zip(answers) {
             self.transactions.increment();
             drop(answer.send(self.storage.txn(part.guards, part.writes).await));
@@ -185,16 +185,16 @@ fn plan<'a>(parts: impl Iterator<Item = &'a Part>, max_ops: usize) -> Vec<usize>
     chosen
 }
 
-fn key(write: &Write) -> &[u8] {
+fn key(write: &KeyWrite) -> &[u8] {
     match write {
-        Write::Put(key, _) | Write::Delete(key) => key,
+        KeyWrite::Put(key, _) | KeyWrite::Delete(key) => key,
     }
 }
 
 fn size(part: &Part) -> usize {
-    let written = |write: &Write| match write {
-        Write::Put(key, value) => key.len() + value.len(),
-        Write::Delete(key) => key.len(),
+    let written = |write: &KeyWrite| match write {
+        KeyWrite::Put(key, value) => key.len() + value.len(),
+        KeyWrite::Delete(key) => key.len(),
     };
     // The request has the key of a guard twice: to compare it, and to read it if the guard does not hold.
     let guards: usize = part.guards.iter().map(|guard| 2 * guard.key.len()).sum();
