@@ -1,4 +1,4 @@
-//! Builds OCI images from Debian's packages with `tar` and `sha256sum`, so that the tests need no public registry.
+//! Builds OCI images from Debian's packages with `tar`, `gzip` and `sha256sum`, so that tests need no registry.
 //!
 //! - `minipod.local/busybox`: Debian's static busybox with its applets.
 //! - `minipod.local/toolbox`: busybox with a second layer, which holds OpenBSD's nc (for unix sockets) and its
@@ -71,8 +71,9 @@ fn build_in(platform: Platform, work: &Path, nc: &Path, archives: &[PathBuf; 2])
     busybox_rootfs(platform, &base)?;
     let tools = work.join("toolbox");
     copy_with_libraries(platform, nc, &tools, "bin/nc")?;
-    let base = Layer::pack(&base, &work.join("busybox.tar"))?;
-    let tools = Layer::pack(&tools, &work.join("toolbox.tar"))?;
+    // An installation has these images, and its size has a limit.
+    let base = Layer::pack(&base, &work.join("busybox.tar"))?.compressed()?;
+    let tools = Layer::pack(&tools, &work.join("toolbox.tar"))?.compressed()?;
     archive(platform, "minipod.local/busybox:latest", &[&base], SHELL, &work.join("busybox-layout"), &archives[0])?;
     archive(
         platform,
@@ -145,9 +146,11 @@ pub fn shared_libraries(program: &Path) -> Result<Vec<PathBuf>, String> {
 }
 
 struct Layer {
-    tar: PathBuf,
+    file: PathBuf,
+    media_type: &'static str,
     digest: String,
-    size: u64,
+    /// The digest of the uncompressed archive.
+    diff_id: String,
 }
 
 impl Layer {
@@ -167,8 +170,19 @@ impl Layer {
         pack.arg("--pax-option=exthdr.name=%d/PaxHeaders/%f,delete=atime,delete=ctime");
         run::output(pack.arg("--file").arg(tar).arg("--directory").arg(root).arg("."))?;
         let digest = sha256(tar)?;
-        let size = fs::metadata(tar).map_err(|e| format!("stat {}: {e}", tar.display()))?.len();
-        Ok(Layer { tar: tar.to_path_buf(), digest, size })
+        let media_type = "application/vnd.oci.image.layer.v1.tar";
+        Ok(Layer { file: tar.to_path_buf(), media_type, diff_id: digest.clone(), digest })
+    }
+
+    fn compressed(self) -> Result<Layer, String> {
+        run::output(Command::new("gzip").args(["--no-name", "--force"]).arg(&self.file))?;
+        let file = self.file.with_added_extension("gz");
+        Ok(Layer { media_type: "application/vnd.oci.image.layer.v1.tar+gzip", digest: sha256(&file)?, file, ..self })
+    }
+
+    fn descriptor(&self) -> Result<String, String> {
+        let size = fs::metadata(&self.file).map_err(|e| format!("stat {}: {e}", self.file.display()))?.len();
+        Ok(descriptor(self.media_type, &self.digest, size, ""))
     }
 }
 
@@ -185,17 +199,16 @@ fn archive(
     let blobs = layout.join("blobs/sha256");
     make_dir(&blobs)?;
     for layer in layers {
-        copy(&layer.tar, &blobs.join(&layer.digest))?;
+        copy(&layer.file, &blobs.join(&layer.digest))?;
     }
-    let diff_ids: Vec<String> = layers.iter().map(|l| format!("\"sha256:{}\"", l.digest)).collect();
+    let diff_ids: Vec<String> = layers.iter().map(|l| format!("\"sha256:{}\"", l.diff_id)).collect();
     let config = format!(
         r#"{{"architecture":"{}","os":"linux","config":{{"Env":["PATH=/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin"],{process}}},"rootfs":{{"type":"layers","diff_ids":[{}]}}}}"#,
         platform.arch(),
         diff_ids.join(",")
     );
     let (config_digest, config_size) = blob(&blobs, layout, &config)?;
-    let descriptors: Vec<String> =
-        layers.iter().map(|l| descriptor("application/vnd.oci.image.layer.v1.tar", &l.digest, l.size, "")).collect();
+    let descriptors: Vec<String> = layers.iter().map(|layer| layer.descriptor()).collect::<Result<_, _>>()?;
     let manifest = format!(
         r#"{{"schemaVersion":2,"mediaType":"application/vnd.oci.image.manifest.v1+json","config":{},"layers":[{}]}}"#,
         descriptor("application/vnd.oci.image.config.v1+json", &config_digest, config_size, ""),
@@ -211,7 +224,7 @@ fn archive(
     write(&layout.join("index.json"), &index)?;
     write(&layout.join("oci-layout"), r#"{"imageLayoutVersion":"1.0.0"}"#)?;
     let packed = Layer::pack(layout, &layout.with_extension("tar"))?;
-    fs::rename(&packed.tar, to).map_err(|e| format!("move {} to {}: {e}", packed.tar.display(), to.display()))
+    fs::rename(&packed.file, to).map_err(|e| format!("move {} to {}: {e}", packed.file.display(), to.display()))
 }
 
 fn descriptor(media_type: &str, digest: &str, size: u64, more: &str) -> String {
