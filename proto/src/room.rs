@@ -1,19 +1,27 @@
 //! Frees memory that decoders reserve and do not use.
 
-use crate::v1::{Container, Object, PodSpec, PodStatus, object};
+use crate::v1::{Container, Object, Pod, PodSpec, PodStatus, object};
 
 impl Object {
-    /// Frees the unused capacity of a pod's lists. Call this for objects that stay in memory for long.
+    /// As [`Pod::shrink_to_fit`]. Other kinds stay as they are.
+    pub fn shrink_to_fit(&mut self) {
+        if let Some(object::Kind::Pod(pod)) = &mut self.kind {
+            pod.shrink_to_fit();
+        }
+    }
+}
+
+impl Pod {
+    /// Frees the unused capacity of the pod's lists. Call this for pods that stay in memory for long.
     ///
     /// A decoder pushes items one by one, and the first push makes a `Vec` reserve space for four. So a pod with one
     /// container wastes the space of three more.
     pub fn shrink_to_fit(&mut self) {
-        let Some(object::Kind::Pod(pod)) = &mut self.kind else { return };
-        if let Some(spec) = &mut pod.spec {
+        if let Some(spec) = &mut self.spec {
             shrink_spec(spec);
         }
         if let Some(PodStatus { conditions, init_container_statuses, container_statuses, pod_ips, host_ips, .. }) =
-            &mut pod.status
+            &mut self.status
         {
             conditions.shrink_to_fit();
             init_container_statuses.shrink_to_fit();
