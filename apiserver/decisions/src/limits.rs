@@ -93,13 +93,6 @@ fn subjects(object: &Object, kind: &LimitType) -> Vec<(String, ResourceRequireme
     }
 }
 
-#[derive(Clone, Copy)]
-enum Bound {
-    Min,
-    Max,
-    MaxLimitRequestRatio,
-}
-
 fn check(
     item: &LimitRangeItem,
     before: Option<&ResourceRequirements>,
@@ -109,36 +102,27 @@ fn check(
     let shown = |amount: Option<Quantity>| amount.map_or("none".to_owned(), |amount| amount.to_string());
     // A claim has no limit: its request counts against the maximum.
     let upper = if item.r#type == LimitType::PersistentVolumeClaim { "requests" } else { "limits" };
-    for (field, amounts) in
-        [(Bound::Min, &item.min), (Bound::Max, &item.max), (Bound::MaxLimitRequestRatio, &item.max_limit_request_ratio)]
-    {
-        for (resource, bound) in
-            amounts.iter().filter_map(|(name, bound)| Some((name, bound.parse::<Quantity>().ok()?)))
-        {
-            let (request, limit) = (of(&given.requests, resource), of(&given.limits, resource));
-            if before.is_some_and(|it| (of(&it.requests, resource), of(&it.limits, resource)) == (request, limit)) {
-                continue;
-            }
-            let milli = |amount: Quantity| i128::from(amount.milli_value_ceil());
-            let is_within_ratio = request
-                .zip(limit)
-                .is_some_and(|(request, limit)| milli(limit) * 1_000 <= milli(request) * milli(bound));
-            return Err(match field {
-                Bound::Min if request.is_none_or(|request| request < bound) => {
-                    format!("requests.{resource}: found {}: want at least {bound}", shown(request))
-                }
-                Bound::Max if limit.is_none_or(|limit| limit > bound) => {
-                    format!("{upper}.{resource}: found {}: want at most {bound}", shown(limit))
-                }
-                Bound::MaxLimitRequestRatio if !is_within_ratio => {
-                    format!(
-                        "limits.{resource}: found {}: want at most {bound} times the request {}",
-                        shown(limit),
-                        shown(request)
-                    )
-                }
-                _ => continue,
-            });
+    let stated = |given: &ResourceRequirements, name: &String| (of(&given.requests, name), of(&given.limits, name));
+    let changed = |(resource, bound): (&String, &String)| {
+        let (request, limit) = stated(given, resource);
+        let is_changed = before.is_none_or(|before| stated(before, resource) != (request, limit));
+        Some((resource.clone(), bound.parse::<Quantity>().ok().filter(|_| is_changed)?, request, limit))
+    };
+    for (resource, least, request, _) in item.min.iter().filter_map(changed) {
+        if request.is_none_or(|request| request < least) {
+            return Err(format!("requests.{resource}: found {}: want at least {least}", shown(request)));
+        }
+    }
+    for (resource, most, _, limit) in item.max.iter().filter_map(changed) {
+        if limit.is_none_or(|limit| limit > most) {
+            return Err(format!("{upper}.{resource}: found {}: want at most {most}", shown(limit)));
+        }
+    }
+    let milli = |amount: Quantity| i128::from(amount.milli_value_ceil());
+    for (resource, ratio, request, limit) in item.max_limit_request_ratio.iter().filter_map(changed) {
+        if request.zip(limit).is_none_or(|(request, limit)| milli(limit) * 1_000 > milli(request) * milli(ratio)) {
+            let (request, limit) = (shown(request), shown(limit));
+            return Err(format!("limits.{resource}: found {limit}: want at most {ratio} times the request {request}"));
         }
     }
     Ok(())
