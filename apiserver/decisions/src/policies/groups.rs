@@ -37,13 +37,6 @@ impl Peer {
     pub fn all() -> Peer {
         Peer { namespaces: Namespaces::Labelled(LabelSelector::default()), pods: LabelSelector::default() }
     }
-
-    fn includes(&self, namespace: &str, labels: Option<&Labels>) -> bool {
-        match &self.namespaces {
-            Namespaces::Named(name) => name == namespace,
-            Namespaces::Labelled(selector) => labels.is_some_and(|labels| selector.matches(labels)),
-        }
-    }
 }
 
 /// The definition of a group: the pods that one of the peers selects, or their ports with certain names.
@@ -62,8 +55,12 @@ impl Query {
     }
 
     /// Whether one of the peers selects a pod with these labels.
-    pub fn selects_labels(&self, namespace: &str, namespace_labels: &Labels, labels: &Labels) -> bool {
-        self.peers.iter().any(|peer| peer.includes(namespace, Some(namespace_labels)) && peer.pods.matches(labels))
+    pub fn selects(&self, namespace: &str, namespace_labels: Option<&Labels>, labels: &Labels) -> bool {
+        let has_namespace = |peer: &Peer| match &peer.namespaces {
+            Namespaces::Named(name) => name == namespace,
+            Namespaces::Labelled(selector) => namespace_labels.is_some_and(|labels| selector.matches(labels)),
+        };
+        self.peers.iter().any(|peer| has_namespace(peer) && peer.pods.matches(labels))
     }
 
     /// The one namespace of all members; empty if there may be several. The named namespaces of one rule are equal.
@@ -217,13 +214,8 @@ impl Groups {
         let home_labels = home.as_ref().map(|home| &home.meta().labels);
         for id in ids {
             let Some(group) = self.by_id.get_mut(id) else { continue };
-            let selects = |pod: &Object, peer: &Peer| {
-                peer.includes(namespace, home_labels) && peer.pods.matches(&pod.meta().labels)
-            };
-            let new = match pod {
-                Some(pod) if group.query.peers.iter().any(|peer| selects(pod, peer)) => group.members_of(pod),
-                _ => Vec::new(),
-            };
+            let selected = pod.filter(|pod| group.query.selects(namespace, home_labels, &pod.meta().labels));
+            let new = selected.map(|pod| group.members_of(pod)).unwrap_or_default();
             let old = group.by_pod.get(key).map_or(&[][..], Vec::as_slice);
             if old != new {
                 let old_address = old.first().map(|member| Member::unpack(*member).address);

@@ -3,10 +3,10 @@
 use std::{collections::BTreeMap, net::Ipv4Addr};
 
 use minipod_proto::{
-    Kind, cidr,
+    Kind, Resource, cidr,
     policies::{NamedPort, protocol_number},
     selector::LabelSelector,
-    v1::{SelectingPolicy, selecting_policy::Rule},
+    v1::{Pod, SelectingPolicy, selecting_policy::Rule},
 };
 
 use super::{gateway, groups::Query, spec};
@@ -42,6 +42,12 @@ impl End {
             labels: BTreeMap::new(),
             named_ports: Vec::new(),
         }
+    }
+
+    /// A pod that has this address, or stands for one that will get an address like it.
+    pub fn of_pod(view: &dyn ClusterView, pod: &Pod, address: Ipv4Addr) -> End {
+        let (labels, named_ports) = (pod.meta().labels.clone(), NamedPort::all_of(pod.spec()));
+        End { labels, named_ports, ..End::in_namespace(view, pod.namespace(), address) }
     }
 
     /// The gateway that has this address.
@@ -121,7 +127,7 @@ impl NamespacePolicies {
     fn has_peer(&self, rule: &Rule, peer: &End) -> bool {
         let has = |range: &String| cidr::parse_v4(range).is_some_and(|range| range.contains(&peer.address));
         let group = usize::try_from(rule.peer_group).ok().and_then(|id| self.groups.get(id.checked_sub(1)?));
-        let selects = |query: &Query| query.selects_labels(&peer.namespace, &peer.namespace_labels, &peer.labels);
+        let selects = |query: &Query| query.selects(&peer.namespace, Some(&peer.namespace_labels), &peer.labels);
         rule.blocks.iter().any(|block| has(&block.cidr) && !block.except.iter().any(has))
             || (!peer.namespace.is_empty() && group.is_some_and(selects))
     }

@@ -5,7 +5,7 @@ use std::net::Ipv4Addr;
 use minipod_api_types::{Protocol, Service};
 use minipod_proto::{
     Kind,
-    sleep::{CannotWake, Depth, State},
+    sleep::Depth,
     sleep_ignore::{Client, Ignored, ServiceSleep},
     v1::WakeRequest,
 };
@@ -58,9 +58,7 @@ pub fn is_asleep(stopping: &[Stopping], selected: &[SharedObject]) -> bool {
     if endpoints.peek().is_some() {
         return endpoints.all(|pod| Depth::Freeze.is_reached_by(pod));
     }
-    stopping.iter().any(|Stopping { workload, state, .. }| {
-        (state.is_stopping() || *state == State::Waking) && CannotWake::while_down(workload.status_json()).is_none()
-    })
+    stopping.iter().any(Stopping::is_asleep)
 }
 
 /// The TCP ports of a Service that lead to ignored ports of the workload or of its helpers.

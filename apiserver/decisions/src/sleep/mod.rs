@@ -60,11 +60,8 @@ pub fn awaits_predecessor(owned: &[SharedObject]) -> bool {
 /// Whether a Service lacks endpoints only because its workload sleeps, or is about to wake.
 #[must_use]
 pub fn explains_lack_of_pods(service: &str, view: &dyn ClusterView) -> bool {
-    let is_asleep = |it: &Stopping| {
-        matches!(it.state, State::FallingAsleep | State::Stopped | State::Waking)
-            && CannotWake::while_down(it.workload.status_json()).is_none()
-    };
-    view.get_typed::<Service>(service).is_some_and(|service| Stopping::behind(&service, view).iter().any(is_asleep))
+    let Some(service) = view.get_typed::<Service>(service) else { return false };
+    Stopping::behind(&service, view).iter().any(Stopping::is_asleep)
 }
 
 /// The effect of a workload's stored state on its pods.

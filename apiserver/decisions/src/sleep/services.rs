@@ -7,7 +7,7 @@ use minipod_api_types::{Protocol, Service, TypedObject};
 use minipod_kube_schema::selection;
 use minipod_proto::{
     Resource,
-    sleep::{Depth, Settings, Sleeping, State},
+    sleep::{CannotWake, Depth, Settings, Sleeping, State},
     v1::Pod,
 };
 
@@ -36,13 +36,16 @@ impl Stopping {
             let settings = settings_of(workload.meta()).filter(|settings| settings.depth == Depth::Stop)?;
             let state = Sleeping::of(workload.status_json())?.state;
             let has_replicas = workload.workload_fields()?.replicas > 0;
-            (has_replicas && state != State::Refused && !workload.is_terminating()).then_some(Stopping {
-                workload,
-                settings,
-                state,
-            })
+            let can_wake = has_replicas && state != State::Refused && !workload.is_terminating();
+            can_wake.then_some(Stopping { workload, settings, state })
         };
         workloads.into_iter().filter_map(read).collect()
+    }
+
+    /// Whether the workload lacks pods only because it sleeps or wakes, and nothing keeps it from waking.
+    pub fn is_asleep(&self) -> bool {
+        let is_down = self.state.is_stopping() || self.state == State::Waking;
+        is_down && CannotWake::while_down(self.workload.status_json()).is_none()
     }
 
     /// Whether this is a pod of the workload that must get no new connection.

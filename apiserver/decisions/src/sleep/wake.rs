@@ -1,12 +1,11 @@
 //! Decides whether a connection that a node holds wakes a stopped workload. The workload has no pods, so the
 //! NetworkPolicies judge the pods that it would get. The nodes judge the connection again when it goes to a real pod.
 
-use std::{collections::BTreeMap, net::Ipv4Addr};
+use std::net::Ipv4Addr;
 
 use minipod_api_types::{Service, TypedObject};
 use minipod_proto::{
     Kind, Resource,
-    policies::NamedPort,
     sleep::WOKEN_BY,
     v1::{Pod, WakeRequest},
 };
@@ -62,18 +61,14 @@ pub fn decide(request: &WakeRequest, node: &str, view: &dyn ClusterView) -> Wake
     let Some(client) = client_of(request, node, bridge, view).filter(|_| !asleep.is_empty()) else {
         return Wake::Nothing;
     };
-    let namespace = &service.meta().namespace;
     let ports = &service.spec.ports;
     let Some(port) = ports.iter().find(|port| port.port == i64::from(request.port)) else { return Wake::Nothing };
-    let of_receiver = NamespacePolicies::read(view, namespace);
+    let of_receiver = NamespacePolicies::read(view, &service.meta().namespace);
     let is_allowed = |pod: &Pod| {
         // A webhook may add a port with this name. With the number 0, only the rules for all ports match.
         let port = pods::port_behind(port, pod).and_then(|target| u16::try_from(target.port()).ok()).unwrap_or(0);
         // The pod has no address yet. That of the bridge lies in the same range.
-        let to = End {
-            named_ports: NamedPort::all_of(pod.spec()),
-            ..end(view, bridge, namespace, pod.meta().labels.clone())
-        };
+        let to = End::of_pod(view, pod, bridge);
         let passes = |from: &End| {
             let connection = Connection { from, to: &to, port };
             let may_leave = || NamespacePolicies::read(view, &from.namespace).keep_in(connection).is_empty();
@@ -147,9 +142,5 @@ fn client_of(request: &WakeRequest, node: &str, bridge: Ipv4Addr, view: &dyn Clu
     // The readers of a workload must not learn the pods of other namespaces.
     let is_neighbour = request.service.split('/').next() == Some(pod.namespace());
     let name = if is_neighbour { format!("the pod {}", pod.name()) } else { address.to_string() };
-    Some(Client { ends: vec![end(view, address, pod.namespace(), pod.meta().labels.clone())], name })
-}
-
-fn end(view: &dyn ClusterView, address: Ipv4Addr, namespace: &str, labels: BTreeMap<String, String>) -> End {
-    End { labels, ..End::in_namespace(view, namespace, address) }
+    Some(Client { ends: vec![End::of_pod(view, pod, address)], name })
 }
