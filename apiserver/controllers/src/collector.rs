@@ -73,12 +73,10 @@ pub(crate) fn may_lack_its_end(object: &Object) -> bool {
 fn end_unbound(object: &Object, context: &PlanContext, plan: &mut ControllerPlan) {
     let Some(pod) = object.as_pod().filter(|pod| may_lack_its_end(object) && pod.node_name().is_none()) else { return };
     let due = object.meta().deletion_timestamp.unwrap_or(context.now).plus_seconds(UNBOUND_GRACE_S);
-    if context.is_past(due) || context.is_ahead(due) {
+    if context.is_ahead(due) || context.has_come(due, plan) {
         let mut pod = pod.clone();
         pod.status_mut().phase = Phase::Failed.as_str().to_owned();
         plan.writes.push(PlannedWrite::Status(pod.into()));
-    } else {
-        plan.wake_at(due);
     }
 }
 

@@ -174,12 +174,10 @@ fn collect(
         state.is_some_and(|state| collector::waits(state, FOREGROUND) || collector::waits(state, ORPHAN))
     };
     let has_new_owners = owners(before) != owners(after);
-    let is_tracked =
-        object.meta().deletion_timestamp.is_some() && object.meta().finalizers.iter().any(|name| name == TRACKING);
     if after.is_some()
         && (has_new_owners
             || waits(after)
-            || is_tracked
+            || collector::waits(object, TRACKING)
             || collector::may_lack_its_end(object)
             || before.is_some_and(|old| old.meta().finalizers != object.meta().finalizers))
     {

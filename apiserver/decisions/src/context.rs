@@ -4,6 +4,8 @@ use minipod_api_types::ClusterView;
 use minipod_clock::Timers;
 use minipod_proto::v1::Time;
 
+use crate::ControllerPlan;
+
 /// All that a controller knows when it makes a plan.
 pub struct PlanContext<'a> {
     /// The cluster.
@@ -25,6 +27,14 @@ impl PlanContext<'_> {
     /// Whether this time has come.
     pub fn is_past(&self, time: Time) -> bool {
         time.unix_ms() <= self.now.unix_ms()
+    }
+
+    /// As [`Self::is_past`]. If the time has not come, this asks for a new plan at that time.
+    pub fn has_come(&self, time: Time, plan: &mut ControllerPlan) -> bool {
+        if !self.is_past(time) {
+            plan.wake_at(time);
+        }
+        self.is_past(time)
     }
 
     /// Whether the stored time of a past event comes from a clock that was ahead. Nothing may wait for such a time.

@@ -93,11 +93,7 @@ pub fn is_available(pod: &Pod, min_ready_s: i64, context: &PlanContext, plan: &m
     // That time is from the node's clock. If it is far ahead, the pod's creation is the last time that is known.
     let since = [ready].into_iter().chain(pod.meta().creation_timestamp).find(|time| !context.is_ahead(*time));
     let due = since.unwrap_or(Time::from_unix_ms(context.steady_since_ms)).plus_seconds(min_ready_s);
-    let is_due = min_ready_s == 0 || context.is_past(due);
-    if !is_due {
-        plan.wake_at(due);
-    }
-    is_due
+    min_ready_s == 0 || context.has_come(due, plan)
 }
 
 /// Sorts pods in the order in which they should be deleted: the least valuable pod comes first.
@@ -130,10 +126,7 @@ pub fn waits_after_failures(owned: &[SharedObject], context: &PlanContext, plan:
         ended.map(|(pod, _)| created_ms(pod)).filter(|ms| (now_ms - RECENT_MS..=now_ms).contains(ms)).collect();
     let Some(last_ms) = recent.iter().max() else { return false };
     let due = Time::from_unix_ms(last_ms + (50 << recent.len().min(10)).min(LONGEST_PAUSE_MS));
-    if !context.is_past(due) {
-        plan.wake_at(due);
-    }
-    !context.is_past(due)
+    !context.has_come(due, plan)
 }
 
 /// Deletes the pods that have ended, so that new pods can replace them. Each pod stays until it is a few seconds old,
@@ -142,9 +135,9 @@ pub fn delete_ended(owned: &[SharedObject], context: &PlanContext, plan: &mut Co
     const LEAST_AGE_S: i64 = 3;
     let mut old_enough = Vec::new();
     for (object, _) in pods(owned).filter(|(_, pod)| pod.is_terminal() && !pod.is_terminating()) {
-        match Time::from_unix_ms(created_ms(object)).plus_seconds(LEAST_AGE_S) {
-            due if context.is_past(due) || context.is_ahead(due) => old_enough.push(object),
-            due => plan.wake_at(due),
+        let due = Time::from_unix_ms(created_ms(object)).plus_seconds(LEAST_AGE_S);
+        if context.is_ahead(due) || context.has_come(due, plan) {
+            old_enough.push(object);
         }
     }
     plan.delete_pods(old_enough, "an ended pod makes room for a new one");

@@ -140,10 +140,8 @@ fn note_progress(
         conditions.renew(PROGRESSING, "True", "ReplicaSetUpdated", &format!("{set} makes progress"));
     }
     // The stored time is rounded down to whole seconds, so add one second.
-    match conditions.touched_at(PROGRESSING).unwrap_or(context.now).plus_seconds(deadline_s + 1) {
-        due if context.is_past(due) => {
-            conditions.set(PROGRESSING, "False", TIMED_OUT, &format!("{set} has made no progress for {deadline_s} s"));
-        }
-        due => plan.wake_at(due),
+    let due = conditions.touched_at(PROGRESSING).unwrap_or(context.now).plus_seconds(deadline_s + 1);
+    if context.has_come(due, plan) {
+        conditions.set(PROGRESSING, "False", TIMED_OUT, &format!("{set} has made no progress for {deadline_s} s"));
     }
 }

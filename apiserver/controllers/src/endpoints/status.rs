@@ -13,7 +13,7 @@ use serde_json::{Value as Json, json};
 
 use super::StoredService;
 use crate::{
-    Conditions, ControllerPlan, PlanContext, PlannedWrite, SharedObject,
+    Conditions, ControllerPlan, MetadataChange, PlanContext, PlannedWrite, SharedObject,
     exposure::{self, Exposure, Place},
     owner::{hash_for_name, is_same_but_for_zeros},
 };
@@ -94,8 +94,7 @@ pub(super) fn write(service: &StoredService, context: &PlanContext, plan: &mut C
     {
         let mut object = service.edited_copy(|json| json["status"] = status);
         if let Some(meta) = object.meta_mut() {
-            meta.annotations.remove(LISTED);
-            meta.annotations.extend(listed.map(|hash| (LISTED.to_owned(), hash)));
+            MetadataChange::Annotate(LISTED, listed).apply(meta);
         }
         plan.writes.push(PlannedWrite::Status(object));
     }

@@ -102,11 +102,8 @@ fn clean_up(job: &StoredJob, ended: Time, context: &PlanContext, plan: &mut Cont
         plan.change(pod, MetadataChange::RemoveFinalizer(TRACKING));
     }
     let end_of = |seconds| Time::from_unix_ms(context.timers().end_ms(ended.unix_ms(), seconds));
-    match job.spec().ttl_seconds_after_finished.map(end_of) {
-        Some(due) if !context.is_past(due) => plan.wake_at(due),
-        Some(_) if !job.is_terminating() => {
-            plan.writes.push(PlannedWrite::Delete(ObjectRef::unchanged(&job.object), Propagation::Foreground));
-        }
-        _ => {}
+    let due = job.spec().ttl_seconds_after_finished.map(end_of);
+    if due.is_some_and(|due| context.has_come(due, plan)) && !job.is_terminating() {
+        plan.writes.push(PlannedWrite::Delete(ObjectRef::unchanged(&job.object), Propagation::Foreground));
     }
 }

@@ -10,7 +10,7 @@ use minipod_proto::{
 
 use super::{
     StoredJob,
-    count::{INDEX, INDEX_FAILURES, TRACKING, Tally, annotation, waits_for_stop},
+    count::{INDEX, INDEX_FAILURES, TRACKING, Tally, annotation, is_tracked, waits_for_stop},
 };
 use crate::{
     ControllerPlan, MetadataChange, PlanContext, SharedObject,
@@ -70,12 +70,8 @@ pub(super) fn adjust(
         let occupies = |pod: &Pod| !pod.is_terminal() && (!pod.is_terminating() || waits_for_stop(job));
         let busy: BTreeSet<i64> =
             pods::pods(owned).filter(|(_, pod)| occupies(pod)).filter_map(|(_, pod)| annotation(pod, INDEX)).collect();
-        let mut last_ends: BTreeMap<Option<i64>, &Pod> = BTreeMap::new();
-        last_ends.extend(
-            pods::pods(owned)
-                .filter(|(pod, _)| super::count::is_tracked(pod))
-                .map(|(_, pod)| (annotation(pod, INDEX), pod)),
-        );
+        let tracked = pods::pods(owned).filter(|(pod, _)| is_tracked(pod));
+        let last_ends: BTreeMap<Option<i64>, &Pod> = tracked.map(|(_, pod)| (annotation(pod, INDEX), pod)).collect();
         let is_open = |index: &i64| {
             [&busy, &tally.completed_indexes, &tally.failed_indexes].iter().all(|set| !set.contains(index))
         };
@@ -138,7 +134,7 @@ fn failures_in_a_row(owned: &[SharedObject], context: &PlanContext) -> Option<(i
 fn pauses(failures: Option<(i64, Time)>, context: &PlanContext, plan: &mut ControllerPlan) -> bool {
     let failures = failures.filter(|(count, last)| *count > 0 && !context.is_ahead(*last));
     let due = failures.map(|(count, last)| last.plus_seconds((PAUSE_S.0 << (count - 1).min(10)).min(PAUSE_S.1)));
-    due.filter(|due| !context.is_past(*due)).map(|due| plan.wake_at(due)).is_some()
+    due.is_some_and(|due| !context.has_come(due, plan))
 }
 
 fn named(model: &Pod, name: String) -> Pod {

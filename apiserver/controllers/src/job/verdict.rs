@@ -61,9 +61,7 @@ pub(super) fn decide(
     let failed = tally.failed.total();
     let succeeded = tally.successes();
     let deadline = running.zip(spec.active_deadline_seconds).map(|(start, seconds)| start.plus_seconds(seconds));
-    if let Some(due) = deadline.filter(|due| !context.is_past(*due)) {
-        plan.wake_at(due);
-    }
+    let is_overdue = deadline.is_some_and(|due| context.has_come(due, plan));
     let completions = spec.completions;
     let failed_indexes = count(&tally.failed_indexes);
     let fails = |reason, message| Some((FAILURE.0, reason, message));
@@ -76,9 +74,7 @@ pub(super) fn decide(
             "BackoffLimitExceeded",
             format!("containers have restarted {restarts} times, and backoffLimit is {limit}"),
         )
-    } else if let Some(seconds) = spec.active_deadline_seconds
-        && deadline.is_some_and(|due| context.is_past(due))
-    {
+    } else if let Some(seconds) = spec.active_deadline_seconds.filter(|_| is_overdue) {
         fails("DeadlineExceeded", format!("the job has run for its {seconds} activeDeadlineSeconds"))
     } else if spec.max_failed_indexes.is_some_and(|most| failed_indexes > most) {
         fails("MaxFailedIndexesExceeded", format!("{failed_indexes} indexes have failed, more than maxFailedIndexes"))

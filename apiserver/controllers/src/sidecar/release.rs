@@ -177,10 +177,9 @@ impl<'a> Release<'a> {
             Some(if self.chooser.context.is_ahead(since) { self.now } else { since.plus_seconds(seconds) })
         };
         let of_job = (is_newest && self.has_success()).then_some(self.now);
-        match self.members.iter().filter_map(proved_at).chain(of_job).min_by_key(Time::unix_ms) {
-            Some(at) if self.chooser.context.is_past(at) => self.edit_revision(first.number, |it| it.released = true),
-            Some(at) => self.plan.wake_at(at),
-            None => {}
+        let earliest = self.members.iter().filter_map(proved_at).chain(of_job).min_by_key(Time::unix_ms);
+        if earliest.is_some_and(|time| self.chooser.context.has_come(time, &mut self.plan)) {
+            self.edit_revision(first.number, |revision| revision.released = true);
         }
     }
 
@@ -297,9 +296,8 @@ impl<'a> Release<'a> {
         self.status.step_done_at.take_if(|at| at.seconds > self.now.seconds);
         let done_at = *self.status.step_done_at.get_or_insert(self.now.into());
         let end = Time::from_unix(done_at.seconds, done_at.nanos).plus_seconds(self.rules.watch_s());
-        let is_over = self.chooser.context.is_past(end);
+        let is_over = self.chooser.context.has_come(end, &mut self.plan);
         if !is_over {
-            self.plan.wake_at(end);
             // JSON has only whole seconds.
             self.status.watch_until = Some(Time::from_unix(end.seconds, 0));
         }

@@ -2,7 +2,7 @@
 
 use minipod_proto::{
     sleep::{AFTER, CannotWake, Depth, Hold, Obstacle, POD_CONDITION, Settings, Sleeping, State, WOKEN_BY},
-    v1::{Pod, Time},
+    v1::Pod,
 };
 
 use super::{SleepStatus, name_of, refusal::refusal, settings_of};
@@ -44,7 +44,7 @@ pub(crate) fn next_status(
         Sleeping::of(workload.status_json()).map(|old| Sleeping { since: context.corrected(old.since), ..old });
     let was_down = stored.as_ref().is_some_and(|stored| stored.state.is_down());
     let hold = Hold::of(workload.status_json()).map(|old| Hold { since: context.corrected(old.since), ..old });
-    let hold = hold.filter(|hold| was_down || !has_come(hold.until(), context, plan));
+    let hold = hold.filter(|hold| was_down || !context.has_come(hold.until(), plan));
     let cannot_wake = CannotWake::of(workload.status_json()).filter(|_| settings.depth == Depth::Stop);
     let facts = Facts { workload, settings, rollout, pods, stored: stored.as_ref(), hold, cannot_wake, context };
     let (state, message) = facts.next(plan);
@@ -76,15 +76,7 @@ pub(crate) fn is_waking(
 ) -> bool {
     let Some(settings) = settings_of(workload.meta()).filter(|it| it.depth == Depth::Stop) else { return false };
     let end = sleeping.since.plus_seconds(settings.wake_timeout_s.into());
-    sleeping.state == State::Waking || (sleeping.state == State::Woken && !has_come(end, context, plan))
-}
-
-/// Asks for a plan at that time if it has not come.
-fn has_come(time: Time, context: &PlanContext, plan: &mut ControllerPlan) -> bool {
-    if !context.is_past(time) {
-        plan.wake_at(time);
-    }
-    context.is_past(time)
+    sleeping.state == State::Waking || (sleeping.state == State::Woken && !context.has_come(end, plan))
 }
 
 struct Facts<'a> {
@@ -111,7 +103,7 @@ impl Facts<'_> {
             plan.wake_at(self.context.now.plus_seconds(REFUSED_S));
             let created = self.workload.meta().creation_timestamp.unwrap_or_default();
             let is_final =
-                self.context.is_ahead(created) || has_come(created.plus_seconds(MANIFEST_S), self.context, plan);
+                self.context.is_ahead(created) || self.context.has_come(created.plus_seconds(MANIFEST_S), plan);
             return if is_final { (State::Refused, reason) } else { (State::RollingOut, ROLLING_OUT.to_owned()) };
         }
         if self.rollout.replicas == 0 {
@@ -130,7 +122,7 @@ impl Facts<'_> {
 
     fn next_with_stop(&self, stored: &Sleeping, plan: &mut ControllerPlan) -> (State, String) {
         let kept = || (stored.state, stored.message.clone());
-        let mut has_lasted = |seconds: i64| has_come(stored.since.plus_seconds(seconds), self.context, plan);
+        let mut has_lasted = |seconds: i64| self.context.has_come(stored.since.plus_seconds(seconds), plan);
         let timeout_s = self.settings.wake_timeout_s;
         let has_ready_pod = self.pods.iter().any(|pod| pods::is_ready(pod));
         match stored.state {

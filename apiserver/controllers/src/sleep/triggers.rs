@@ -8,7 +8,7 @@ use minipod_proto::{
 use minipod_routing::{NAMESPACE, gateway_api::GROUP};
 
 use super::{services_of, workloads_of};
-use crate::{ClusterView, ControllerTask, SharedObject, owner::StoredDocument, policies::address_of_gateway};
+use crate::{ClusterView, ControllerTask, owner::StoredDocument, policies::address_of_gateway};
 
 /// The tasks that follow from a change of an object of this kind.
 pub(crate) fn after(
@@ -21,26 +21,21 @@ pub(crate) fn after(
     let states = || before.into_iter().chain(after);
     let Some(object) = states().next() else { return Vec::new() };
     let gateway_of = |node: Option<&Object>| address_of_gateway(node?.as_node()?);
+    let neighbours = || sleepers_in(&object.meta().namespace, view).iter().map(task_of).collect();
     let mut tasks = Vec::new();
     match kind {
         Kind::Deployment | Kind::StatefulSet => {
-            // With the same spec, both states have the same Services and ReplicaSets.
+            // With the same spec, both states have the same Services and ReplicaSets. The view lacks the former state.
             let sleepers = states().filter(|state| asks_for_sleep(state)).take(if has_new_spec { 2 } else { 1 });
-            for workload in sleepers.filter_map(copied) {
-                tasks.extend(
-                    services_of(&workload, view)
-                        .iter()
-                        .map(|service| ControllerTask::Control(Kind::Service, service.object().key())),
-                );
+            for workload in sleepers.filter_map(|state| StoredDocument::of(state.clone().into())) {
+                let keys = services_of(&workload, view).into_iter().map(|service| service.object().key());
+                tasks.extend(keys.map(|key| ControllerTask::Control(Kind::Service, key)));
                 tasks.extend(replica_sets(&workload, view));
             }
         }
         Kind::Service if has_new_spec || before.and_then(other_proxy) != after.and_then(other_proxy) => {
             let services = states().filter_map(|state| TypedObject::of(state.clone().into()));
-            for workload in services.flat_map(|service| workloads_of(&service, view)) {
-                tasks.push(ControllerTask::Control(workload.kind, workload.object.key()));
-                tasks.extend(replica_sets(&workload, view));
-            }
+            tasks = with_replica_sets(services.flat_map(|service| workloads_of(&service, view)).collect(), view);
         }
         Kind::Sidecar | Kind::ClusterSidecar => {
             // The counts in the status change often, and do not decide about the helper of a new pod.
@@ -48,20 +43,20 @@ pub(crate) fn after(
                 let Sidecar { status, .. } = Sidecar::read(state?.as_document()?)?;
                 Some((status.revision, status.stable_revision, status.phase, status.step, status.revisions))
             };
-            let sleepers = all_in(&object.meta().namespace, view);
+            let sleepers = sleepers_in(&object.meta().namespace, view);
             if !sleepers.is_empty() && (has_new_spec || release(before) != release(after)) {
                 tasks = with_replica_sets(sleepers, view);
             }
         }
         // A ClusterSidecar selects namespaces by their labels.
-        Kind::Namespace => tasks = with_replica_sets(all_in(&object.meta().name, view), view),
+        Kind::Namespace => tasks = with_replica_sets(sleepers_in(&object.meta().name, view), view),
         Kind::NetworkPolicy if object.meta().namespace == NAMESPACE => tasks = ignoring_services("", view),
         Kind::NetworkPolicy => tasks = ignoring_services(&object.meta().namespace, view),
         Kind::Node if gateway_of(before) != gateway_of(after) => tasks = ignoring_services("", view),
         // Only an Ingress of another controller keeps a workload awake.
         Kind::Ingress if states().all(|state| is_of_gateway(state, view)) => {}
-        Kind::Ingress | Kind::IngressClass => tasks = all_in(&object.meta().namespace, view),
-        Kind::Custom if object.key().starts_with(GROUP) => tasks = all_in(&object.meta().namespace, view),
+        Kind::Ingress | Kind::IngressClass => tasks = neighbours(),
+        Kind::Custom if object.key().starts_with(GROUP) => tasks = neighbours(),
         _ => {}
     }
     tasks
@@ -87,34 +82,20 @@ fn asks_for_sleep(workload: &Object) -> bool {
     workload.meta().annotations.contains_key(AFTER)
 }
 
-/// A former state of an object is not in the view any more.
-fn copied(object: &Object) -> Option<StoredDocument> {
-    StoredDocument::of(SharedObject::from(object.clone()))
+fn task_of(workload: &StoredDocument) -> ControllerTask {
+    ControllerTask::Control(workload.kind, workload.object.key())
 }
 
-fn replica_sets(workload: &StoredDocument, view: &dyn ClusterView) -> impl Iterator<Item = ControllerTask> {
-    workload
-        .children(view, Kind::ReplicaSet)
-        .into_iter()
-        .map(|set| ControllerTask::Control(Kind::ReplicaSet, set.key()))
+fn replica_sets(workload: &StoredDocument, view: &dyn ClusterView) -> Vec<ControllerTask> {
+    let sets = workload.children(view, Kind::ReplicaSet);
+    sets.iter().map(|set| ControllerTask::Control(Kind::ReplicaSet, set.key())).collect()
 }
 
 /// ReplicaSets tell their pods the ports of the Services, which may be those of a helper.
-fn with_replica_sets(mut workloads: Vec<ControllerTask>, view: &dyn ClusterView) -> Vec<ControllerTask> {
-    let mut sets = Vec::new();
-    for ControllerTask::Control(kind, key) | ControllerTask::Collect(kind, key) in &workloads {
-        if let Some(workload) = view.get(*kind, key).and_then(StoredDocument::of) {
-            sets.extend(replica_sets(&workload, view));
-        }
-    }
-    workloads.append(&mut sets);
-    workloads
+fn with_replica_sets(workloads: Vec<StoredDocument>, view: &dyn ClusterView) -> Vec<ControllerTask> {
+    workloads.iter().map(task_of).chain(workloads.iter().flat_map(|workload| replica_sets(workload, view))).collect()
 }
 
-fn all_in(namespace: &str, view: &dyn ClusterView) -> Vec<ControllerTask> {
-    let of_kind = |kind| {
-        let sleepers = view.asking_for_sleep(kind, namespace).into_iter();
-        sleepers.map(move |workload| ControllerTask::Control(kind, workload.key()))
-    };
-    KINDS.into_iter().flat_map(of_kind).collect()
+fn sleepers_in(namespace: &str, view: &dyn ClusterView) -> Vec<StoredDocument> {
+    KINDS.into_iter().flat_map(|kind| view.asking_for_sleep(kind, namespace)).filter_map(StoredDocument::of).collect()
 }

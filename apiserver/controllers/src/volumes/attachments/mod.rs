@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use minipod_api_types::{CSIDriver, VolumeAttachment, VolumeAttachmentStatus};
 use minipod_proto::{
     Kind, Resource, claims, node_loss,
-    v1::{AttachedVolume, Document, Node, Object, ObjectMeta, Pod},
+    v1::{AttachedVolume, Node, Object, ObjectMeta, Pod},
 };
 use minipod_volume_binding::{
     HANDLE, StorageIndex, StorageQuery,
@@ -18,7 +18,7 @@ use serde_json::json;
 
 pub use self::triggers::{AttachmentTask, attachment_tasks_after};
 use super::{Notice, attachment_name, is_out_of_service, volume_by_name};
-use crate::{ClusterView, SharedObject};
+use crate::{ClusterView, SharedObject, owner::document};
 
 /// The beginning of a CSI volume's name in the status of a node.
 const PREFIX: &str = "kubernetes.io/csi/";
@@ -141,10 +141,9 @@ impl AttachmentPlan {
         } else {
             let annotations = [(HANDLE.to_owned(), csi.volume_handle.clone())].into();
             let meta = ObjectMeta { name, annotations, ..ObjectMeta::default() };
-            let mut document = Document { metadata: Some(meta.clone()), ..Document::empty(Kind::VolumeAttachment) };
             let source = json!({"persistentVolumeName": volume_name});
-            document.set_content(json!({"spec": {"attacher": csi.driver, "nodeName": node, "source": source}}));
-            self.attach.push(document.into());
+            let content = json!({"spec": {"attacher": csi.driver, "nodeName": node, "source": source}});
+            self.attach.push(document(Kind::VolumeAttachment, meta.clone(), content));
             present.push(Attachment { meta, node: node.clone(), is_for_many_nodes, status: Default::default() });
             None
         };
