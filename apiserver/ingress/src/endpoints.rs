@@ -9,7 +9,7 @@ use std::{
 };
 
 use ipnet::Ipv4Net;
-use minipod_api_types::ServicePort;
+use minipod_api_types::{ServiceBackendPort, ServicePort};
 use minipod_routing::{
     HTTP_PORT, HTTPS_PORT, NAMESPACE, SETTINGS, path,
     table::{Backend, Ignored, Range, Wake},
@@ -17,7 +17,7 @@ use minipod_routing::{
 
 use crate::{
     note::{Note, Stage},
-    objects::{BackendPort, BackendService, BackendSlice},
+    objects::{BackendService, BackendSlice},
     text::{self, quoted},
 };
 
@@ -27,27 +27,28 @@ const ENDPOINTS: usize = 10_000;
 pub const NO_ENDPOINTS: &str = "NoEndpoints";
 
 /// A port of a Service that a route leads to.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq)]
 pub struct BackendRef {
     /// The name of its row: `NAMESPACE/SERVICE:PORT`.
     pub name: String,
     /// `NAMESPACE/SERVICE`.
     pub service: String,
-    pub(crate) port: BackendPort,
+    pub(crate) port: ServiceBackendPort,
 }
 
 impl BackendRef {
-    /// `None` if a name is invalid.
+    /// `None` if a name is invalid, or the number is no port. The number counts only without a name.
     #[must_use]
-    pub fn new(namespace: &str, service: &str, port: BackendPort) -> Option<BackendRef> {
-        let port_text = if port.name.is_empty() { port.number.to_string() } else { port.name.clone() };
+    pub fn new(namespace: &str, service: &str, port: ServiceBackendPort) -> Option<BackendRef> {
+        let number = u16::try_from(port.number).ok()?;
+        let port_text = if port.name.is_empty() { number.to_string() } else { port.name.clone() };
         let is_valid = text::is_name(service) && text::is_name(&port_text) && port.name.parse::<u16>().is_err();
         let service = format!("{namespace}/{service}");
         is_valid.then(|| BackendRef { name: format!("{service}:{port_text}"), service, port })
     }
 
     /// The backend for `SERVICE.NAMESPACE.svc`, with or without the cluster's domain.
-    pub(crate) fn of_dns_name(name: &str, port: BackendPort) -> Option<BackendRef> {
+    pub(crate) fn of_dns_name(name: &str, port: ServiceBackendPort) -> Option<BackendRef> {
         let name = name.strip_suffix('.').unwrap_or(name);
         match name.strip_suffix(".cluster.local").unwrap_or(name).split('.').collect::<Vec<_>>()[..] {
             [service, namespace, "svc"] if text::is_name(namespace) => BackendRef::new(namespace, service, port),

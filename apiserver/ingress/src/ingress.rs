@@ -17,7 +17,6 @@ use crate::{
     annotations::{AuthServer, Options, Reply, is_for_routes},
     endpoints::BackendRef,
     note::{AWAITS_WRITE, Note, Stage},
-    objects::BackendPort,
     paths::{PATTERN_SIGNS, Path},
     text::{self, quoted},
 };
@@ -335,16 +334,11 @@ impl Ingress {
 
     fn target(&mut self, backend: &IngressBackend, host: Option<&str>) -> Target {
         let service = backend.service.as_ref();
-        let found = service
-            .and_then(|service| BackendRef::new(&self.namespace, &service.name, BackendPort::of(&service.port)?));
+        let found = service.and_then(|service| BackendRef::new(&self.namespace, &service.name, service.port.clone()));
         found.map(Target::Service).unwrap_or_else(|| {
             let message = "a backend names no Service: write service.name and service.port".to_owned();
-            let note = Note::fatal(Stage::Service, "InvalidBackend", message);
-            self.notes.push(Note {
-                host: host.map(str::to_owned),
-                is_fatal: host.is_some() || !self.has_rules,
-                ..note
-            });
+            let (host, is_fatal) = (host.map(str::to_owned), host.is_some() || !self.has_rules);
+            self.notes.push(Note { host, is_fatal, ..Note::fatal(Stage::Service, "InvalidBackend", message) });
             Target::Nothing
         })
     }

@@ -89,22 +89,6 @@ impl<F: FnMut(Kind, &str) -> Option<SharedObject>> ReferencedObjects for ObjectR
     }
 }
 
-/// A port of a Service.
-#[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct BackendPort {
-    /// Empty for a port that has its number instead.
-    pub name: String,
-    /// Counts only without a name.
-    pub number: u16,
-}
-
-impl BackendPort {
-    /// `None` if the number is no port.
-    pub(crate) fn of(stated: &ServiceBackendPort) -> Option<BackendPort> {
-        Some(BackendPort { name: stated.name.clone(), number: stated.number.try_into().ok()? })
-    }
-}
-
 /// A Service that routes lead to.
 #[derive(Debug, Default)]
 pub struct BackendService {
@@ -136,12 +120,12 @@ impl BackendService {
     }
 
     /// The TCP port that a backend names.
-    pub(crate) fn port(&self, wanted: &BackendPort) -> Option<&ServicePort> {
-        let number = i64::from(wanted.number);
-        let found = self
-            .tcp_ports()
-            .find(|port| if wanted.name.is_empty() { port.port == number } else { port.name == wanted.name });
-        found.filter(|_| !self.is_external_name())
+    pub(crate) fn port(&self, wanted: &ServiceBackendPort) -> Option<&ServicePort> {
+        let is_wanted = |port: &&ServicePort| match wanted.name.as_str() {
+            "" => port.port == wanted.number,
+            name => port.name == name,
+        };
+        self.tcp_ports().find(is_wanted).filter(|_| !self.is_external_name())
     }
 }
 

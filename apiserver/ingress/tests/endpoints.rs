@@ -2,10 +2,10 @@
 
 use std::net::Ipv4Addr;
 
-use minipod_api_types::{ParsedContent, Service};
+use minipod_api_types::{ParsedContent, Service, ServiceBackendPort};
 use minipod_apiserver_ingress::{
     endpoints::{BackendRef, Holder, Network, Refusal, ServiceEndpoints},
-    objects::{BackendPort, BackendService, BackendSlice},
+    objects::{BackendService, BackendSlice},
 };
 use serde_json::{Value as Json, json};
 
@@ -47,7 +47,8 @@ fn resolve(service: Option<&Json>, endpoints: &[Json]) -> (Vec<String>, Option<&
     let slice = |endpoint| read_slice(json!({"ports": ports, "endpoints": [endpoint]}));
     let slices: Vec<BackendSlice> = endpoints.iter().map(slice).collect();
     let service = service.cloned().map(read_service);
-    let backend = BackendRef::new("a", "web", BackendPort { number: 80, name: String::new() }).expect("valid names");
+    let backend =
+        BackendRef::new("a", "web", ServiceBackendPort { number: 80, ..Default::default() }).expect("valid names");
     let source = ServiceEndpoints { service: service.as_ref(), slices: &slices, network: &network(false) };
     let mut holder =
         |address: Ipv4Addr, _: Option<&str>| if address.octets()[2] == 1 { Holder::Pod } else { Holder::Nobody };
@@ -108,7 +109,8 @@ fn a_backend_without_usable_endpoints_gets_a_note_with_the_cause() {
 #[test]
 fn a_pod_with_host_network_needs_the_setting_for_its_namespace() {
     let service = read_service(service());
-    let backend = BackendRef::new("a", "web", BackendPort { number: 80, name: String::new() }).expect("valid names");
+    let backend =
+        BackendRef::new("a", "web", ServiceBackendPort { number: 80, ..Default::default() }).expect("valid names");
     for (setting, holder, port, want) in [
         ("b, a", Holder::HostNetworkPod, 8123, 1),
         ("*", Holder::HostNetworkPod, 8123, 1),

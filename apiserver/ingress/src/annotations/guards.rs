@@ -1,5 +1,6 @@
 //! The annotations that keep clients out: source ranges, rate limits and authentication.
 
+use minipod_api_types::ServiceBackendPort;
 use minipod_routing::{
     route::{Connections, ExternalAuth, Guards, Protocol, Rate},
     table::Range,
@@ -11,7 +12,7 @@ use super::{
     reader::{Parsed, Reader, checked, number},
     snippets::{self, Place},
 };
-use crate::{endpoints::BackendRef, objects::BackendPort, passwords::SecretType, text};
+use crate::{endpoints::BackendRef, passwords::SecretType, text};
 
 /// The default of `limit-burst-multiplier` in ingress-nginx.
 const BURST_MULTIPLIER: u32 = 5;
@@ -172,6 +173,6 @@ fn named_server(authority: &str, default_port: u16) -> Option<AuthServer> {
         None => (authority, default_port),
     };
     let name = name.strip_suffix('.').unwrap_or(name);
-    let service = BackendRef::of_dns_name(name, BackendPort { number, name: String::new() });
+    let service = BackendRef::of_dns_name(name, ServiceBackendPort { number: number.into(), ..Default::default() });
     service.map(AuthServer::Service).or_else(|| text::is_name(name).then(|| AuthServer::Host(name.to_owned())))
 }

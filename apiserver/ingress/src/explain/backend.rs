@@ -9,7 +9,7 @@ use minipod_decisions::{
     policies::{Connection, End, NamespacePolicies, address_of},
     sleep::{Wake, decide_for_gateway, explains_lack_of_pods},
 };
-use minipod_proto::{Kind, Resource, policies::NamedPort};
+use minipod_proto::Kind;
 use minipod_routing::{
     NAMESPACE, POD_LABEL,
     route::{Action, Route},
@@ -50,8 +50,8 @@ pub(super) fn check_all(
         if let Some(canary) = canary.filter(|canary| canary.backend == *backend) {
             steps.passes("route", format!("the canary {} leads some requests to {backend}", canary.source));
         }
-        let is_about_it = |note: &&Note| note.backend.as_ref() == Some(backend);
-        let notes: Vec<&Note> = facts.notes(source, host).filter(is_about_it).collect();
+        let mut notes = facts.notes(source, host);
+        notes.retain(|note| note.backend.as_ref() == Some(backend));
         check(facts, source, backend, &notes, gateways, steps);
     }
 }
@@ -79,9 +79,9 @@ fn check(
         return steps.wrong("service", format!("there is no Service {service}"));
     }
     steps.passes("service", format!("the Service {service} has the port {port}"));
+    let advice = format!("minictl why service/{name} -n {namespace}");
     let endpoints = match facts.row(&format!("{BACKEND_PREFIX}{backend}")) {
         Some(Row::Backend(Backend { wake: Some(wake), ignored, .. })) => {
-            let advice = format!("minictl why service/{name} -n {namespace}");
             let request = if ignored.is_some() { "a request that counts as use" } else { "a request" };
             let wait = format!("{request} waits up to {} s for one", wake.timeout_s);
             if !explains_lack_of_pods(service, facts.view) {
@@ -96,7 +96,6 @@ fn check(
     if endpoints.is_empty() {
         steps.notes(notes, Stage::Endpoints, Verdict::Wrong);
         let verdict = if is_fatal(Stage::Endpoints) { Verdict::Warning } else { Verdict::Wrong };
-        let advice = format!("minictl why service/{name} -n {namespace}");
         return steps.add("endpoints", verdict, format!("without a ready pod, the gateway answers 503. See: {advice}"));
     }
     steps.passes("endpoints", format!("{} ready: {}", endpoints.len(), listed(&endpoints)));
@@ -156,11 +155,7 @@ fn policy(
         let SocketAddr::V4(place) = endpoint else { continue };
         let pod = by_address.get(place.ip());
         let to = match pod {
-            Some(pod) => End {
-                labels: pod.meta().labels.clone(),
-                named_ports: NamedPort::all_of(pod.spec()),
-                ..End::in_namespace(facts.view, namespace, *place.ip())
-            },
+            Some(pod) => End::of_pod(facts.view, pod, *place.ip()),
             None => End::in_namespace(facts.view, "", *place.ip()),
         };
         for from in &senders {

@@ -47,9 +47,9 @@ impl<'a> ExplanationFacts<'a> {
     }
 
     /// The notes of an Ingress that apply to one of its hosts.
-    pub(super) fn notes(&self, key: &str, host: &str) -> impl Iterator<Item = &'a Note> + use<'a> {
+    pub(super) fn notes(&self, key: &str, host: &str) -> Vec<&'a Note> {
         let all = self.table.notes.get(key).into_iter().flatten();
-        all.filter(|note| note.host.as_deref().is_none_or(|its| its == host)).collect::<Vec<_>>().into_iter()
+        all.filter(|note| note.host.as_deref().is_none_or(|its| its == host)).collect()
     }
 }
 
@@ -64,7 +64,7 @@ pub(super) enum Verdict {
 /// The steps so far.
 #[derive(Default)]
 pub(super) struct Steps {
-    list: Vec<Step>,
+    pub list: Vec<Step>,
     /// The messages of the notes in the list. A note about a whole Ingress must appear only once.
     told: HashSet<String>,
 }
@@ -108,12 +108,6 @@ impl Steps {
                 self.add(name, if note.is_fatal { worst } else { Verdict::Warning }, note.message.as_str());
             }
         }
-    }
-}
-
-impl From<Steps> for Vec<Step> {
-    fn from(steps: Steps) -> Vec<Step> {
-        steps.list
     }
 }
 

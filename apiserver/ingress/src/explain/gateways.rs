@@ -40,6 +40,10 @@ impl ExplanationFacts<'_> {
         self.rows_below(&format!("{PORT_PREFIX}{start}")).filter_map(port).collect()
     }
 
+    fn sites_below<'s>(&'s self, start: &'s str) -> impl Iterator<Item = Site> + 's {
+        self.rows_below(start).filter_map(|row| if let Row::Site(site) = row { Some(site) } else { None })
+    }
+
     fn api_object(&self, source: &Source) -> Option<ApiObject> {
         self.view.get(Kind::Custom, &source.stored_key()).map(|stored| ApiObject::of(source.kind, &stored))
     }
@@ -70,22 +74,18 @@ pub(super) fn object(facts: &ExplanationFacts, source: &Source, steps: &mut Step
     let mut has_shown_rules = false;
     for gateway in &gateways {
         let start = format!("{SITE_PREFIX}{}/", gateway.key());
-        let has_route = |row| matches!(row, Row::Site(site) if site.routes.iter().any(|route| route.source == key));
+        let has_route = |site: Site| site.routes.iter().any(|route| route.source == key);
         // A route learns nothing about another team's Gateway that does not take it. Its own notes say why.
         let text = gateway.to_string();
         let is_closed = facts.table.notes.contains_key(&text)
             && !(facts.may_read)(Kind::Custom, &text)
-            && !facts.rows_below(&start).any(has_route);
+            && !facts.sites_below(&start).any(has_route);
         if is_closed || check_gateway(facts, gateway, steps).is_none() {
             continue;
         }
         for port in facts.ports(&format!("{}:", gateway.key())) {
             for listener in &port.listeners {
-                let start = format!("{SITE_PREFIX}{}/", listener.name);
-                let sites = facts
-                    .rows_below(&start)
-                    .filter_map(|row| if let Row::Site(site) = row { Some(site) } else { None });
-                let sites: Vec<Site> = sites.collect();
+                let sites: Vec<Site> = facts.sites_below(&format!("{SITE_PREFIX}{}/", listener.name)).collect();
                 let routes = sites.iter().flat_map(|site| site.routes.iter().map(move |route| (site, route)));
                 if gateway == source {
                     let count = routes.map(|(_, route)| &route.source).collect::<BTreeSet<_>>().len();
@@ -102,7 +102,8 @@ pub(super) fn object(facts: &ExplanationFacts, source: &Source, steps: &mut Step
                     continue;
                 }
                 for (site, route) in own.iter().take_while(|(site, _)| site.host == first.host) {
-                    follow(facts, site, route, &callers, &mut checked_backends, steps);
+                    route::check(site, route, &[], steps);
+                    backend::check_all(facts, route, &site.host, &callers, &mut checked_backends, steps);
                 }
             }
         }
@@ -129,9 +130,7 @@ fn check_gateway(facts: &ExplanationFacts, source: &Source, steps: &mut Steps) -
     match gateway.status.conditions.iter().find(|condition| condition.r#type == PROGRAMMED) {
         Some(programmed) if programmed.status == "True" => {
             let is_inside = addresses.iter().any(|address| is_cluster_ip(facts, source, address));
-            let is_shared = facts
-                .rows_below(SITE_PREFIX)
-                .any(|row| matches!(row, Row::Site(site) if site.gateway.as_ref() == Some(&key)));
+            let is_shared = facts.sites_below(SITE_PREFIX).any(|site| site.gateway.as_ref() == Some(&key));
             let reach = if is_shared && !is_inside {
                 ". Ports other than 80 and 443 are only at its Service's cluster IP"
             } else if is_inside {
@@ -176,18 +175,6 @@ fn listener_text(port: &Port, listener: &Listener) -> String {
     };
     let (name, host) = (&listener.name, route::host_text(&listener.host));
     format!("the listener {name} has {protocol} for {host} at port {}", port.number)
-}
-
-fn follow(
-    facts: &ExplanationFacts,
-    site: &Site,
-    route: &Route,
-    callers: &[Ipv4Addr],
-    checked: &mut BTreeSet<String>,
-    steps: &mut Steps,
-) {
-    route::check(site, route, &[], steps);
-    backend::check_all(facts, route, &site.host, callers, checked, steps);
 }
 
 /// Follows a request that the nodes' ports lead to a Gateway.
@@ -314,7 +301,9 @@ fn through_port(facts: &ExplanationFacts, port: &Port, url: &RequestUrl, shared:
                 return steps.wrong("route", format!("the gateway answers 400: {}", path::BadPath::HiddenDots.text()));
             }
             Ok(Choice::Route(index)) if (facts.may_read)(Kind::Custom, &site.routes[index].source) => {
-                follow(facts, &site, &site.routes[index], &nodes::callers(facts), &mut BTreeSet::new(), steps);
+                let chosen = &site.routes[index];
+                route::check(&site, chosen, &[], steps);
+                backend::check_all(facts, chosen, &site.host, &nodes::callers(facts), &mut BTreeSet::new(), steps);
                 if site.routes[..index].iter().any(|route| route.conditions.is_some()) {
                     steps.warning("route", "this is the way of GET without headers and query. Other rules test these");
                 }

@@ -94,13 +94,13 @@ pub fn url(facts: &ExplanationFacts, url: &RequestUrl) -> RouteExplanation {
     let site = matching::site_for(&url.host, |host| facts.site(host));
     if let Some((site, gateway)) = site.as_ref().and_then(|site| Some((site, site.gateway.as_ref()?))) {
         gateways::shared_url(facts, url, site, gateway, &mut steps);
-        return RouteExplanation { steps: steps.into(), addresses: Vec::new() };
+        return RouteExplanation { steps: steps.list, addresses: Vec::new() };
     }
     let has_ingress = site.as_ref().is_some_and(|site| !site.host.is_empty() && !site.routes.is_empty())
         || route::unserved_claims(facts, &url.host, &BTreeSet::new(), Verdict::Wrong, &mut Steps::default());
     let has_default = site.as_ref().is_some_and(|site| !site.routes.is_empty());
     match if has_ingress { None } else { gateways::own_url(facts, url, has_default, &mut steps) } {
-        Some(addresses) => RouteExplanation { steps: steps.into(), addresses },
+        Some(addresses) => RouteExplanation { steps: steps.list, addresses },
         None => RouteExplanation { steps: url_of_ingress(facts, url, site), addresses: Vec::new() },
     }
 }
@@ -109,7 +109,7 @@ pub fn url(facts: &ExplanationFacts, url: &RequestUrl) -> RouteExplanation {
 pub fn api_object(facts: &ExplanationFacts, source: &Source) -> Vec<Step> {
     let mut steps = Steps::default();
     gateways::object(facts, source, &mut steps);
-    steps.into()
+    steps.list
 }
 
 fn url_of_ingress(facts: &ExplanationFacts, url: &RequestUrl, site: Option<Site>) -> Vec<Step> {
@@ -126,7 +126,7 @@ fn url_of_ingress(facts: &ExplanationFacts, url: &RequestUrl, site: Option<Site>
         if !route::unserved_claims(facts, &url.host, &all_sources, Verdict::Wrong, &mut steps) {
             route::no_site(&url.host, site.as_ref(), &mut steps);
         }
-        return steps.into();
+        return steps.list;
     };
     if url.is_https {
         check_tls(facts, site, &url.host, &notes, Verdict::Wrong, &mut steps);
@@ -139,7 +139,7 @@ fn url_of_ingress(facts: &ExplanationFacts, url: &RequestUrl, site: Option<Site>
                 nodes::check_port(facts, HTTPS_PORT, &notes, &mut steps);
                 check_tls(facts, site, host, &notes, Verdict::Wrong, &mut steps);
             }
-            let notes: Vec<&Note> = facts.notes(&route.source, &site.host).collect();
+            let notes = facts.notes(&route.source, &site.host);
             route::check(site, route, &notes, &mut steps);
             // The request fails only because of the notes of its own route. Others may be about another path.
             let worst = if route.action == Action::Refuse { Verdict::Wrong } else { Verdict::Warning };
@@ -156,7 +156,7 @@ fn url_of_ingress(facts: &ExplanationFacts, url: &RequestUrl, site: Option<Site>
             route::unserved_claims(facts, &url.host, &all_sources, Verdict::Warning, &mut steps);
         }
     }
-    steps.into()
+    steps.list
 }
 
 fn check_tls(facts: &ExplanationFacts, site: &Site, host: &str, notes: &[&Note], worst: Verdict, steps: &mut Steps) {
@@ -193,7 +193,7 @@ pub fn ingress(facts: &ExplanationFacts, ingress: &IngressSummary) -> Vec<Step> 
     let key = ingress.key.as_str();
     let Some(all_notes) = facts.table.notes.get(key) else {
         steps.wrong("route", route::unknown_ingress(facts, ingress));
-        return steps.into();
+        return steps.list;
     };
     let all_notes: Vec<&Note> = all_notes.iter().collect();
     let gateways = nodes::check(facts, &[HTTP_PORT, HTTPS_PORT], &all_notes, &mut steps);
@@ -202,7 +202,7 @@ pub fn ingress(facts: &ExplanationFacts, ingress: &IngressSummary) -> Vec<Step> 
     // A default backend may have a route in the site without a host.
     let without_host = Some("").filter(|_| !ingress.hosts.contains(""));
     for host in ingress.hosts.iter().map(String::as_str).chain(without_host) {
-        let notes: Vec<&Note> = facts.notes(key, host).collect();
+        let notes = facts.notes(key, host);
         let site = facts.site(host).unwrap_or_default();
         let routes: Vec<&Route> = site.routes.iter().filter(|route| route::belongs_to(route, key)).collect();
         if routes.is_empty() && ingress.hosts.contains(host) && !notes.iter().any(|note| note.is_fatal) {
@@ -217,7 +217,7 @@ pub fn ingress(facts: &ExplanationFacts, ingress: &IngressSummary) -> Vec<Step> 
         for route in routes {
             if followed == MAX_ROUTES {
                 steps.warning("route", format!("these are the first {MAX_ROUTES} paths. Ask for the others by URL"));
-                return steps.into();
+                return steps.list;
             }
             followed += 1;
             if !(facts.may_read)(Kind::Ingress, &route.source) {
@@ -233,5 +233,5 @@ pub fn ingress(facts: &ExplanationFacts, ingress: &IngressSummary) -> Vec<Step> 
     for stage in [Stage::Certificate, Stage::Route, Stage::Guard, Stage::Service, Stage::Endpoints] {
         steps.notes(&all_notes, stage, Verdict::Wrong);
     }
-    steps.into()
+    steps.list
 }

@@ -105,7 +105,8 @@ pub(super) fn belongs_to(route: &Route, key: &str) -> bool {
 
 /// Adds the step for a route that gets the request.
 pub(super) fn check(site: &Site, route: &Route, notes: &[&Note], steps: &mut Steps) {
-    let owner = match Source::parse(&route.source) {
+    let source = Source::parse(&route.source);
+    let owner = match &source {
         Some(source) => format!("{} {}", source.kind.name(), source.key()),
         None => format!("Ingress {}", route.source),
     };
@@ -117,7 +118,7 @@ pub(super) fn check(site: &Site, route: &Route, notes: &[&Note], steps: &mut Ste
         true => Verdict::Wrong,
         false => Verdict::Passes,
     };
-    let is_tls = Source::parse(&route.source).is_some_and(|source| source.kind == ApiKind::TlsRoute);
+    let is_tls = source.is_some_and(|source| source.kind == ApiKind::TlsRoute);
     let tests = if is_tls { String::new() } else { format!(" with {}", match_text(route)) };
     steps.add("route", verdict, format!("{}{tests} ({owner}) {}", host_text(&site.host), action_text(&route.action)));
 }
@@ -216,7 +217,7 @@ pub(super) fn unserved_claims(
             continue;
         }
         let reason = if facts.table.notes.contains_key(&key) {
-            let fatal = facts.notes(&key, named).find(|note| note.is_fatal && note.stage >= Stage::Route);
+            let fatal = facts.notes(&key, named).into_iter().find(|note| note.is_fatal && note.stage >= Stage::Route);
             fatal.map(|note| format!("Ingress {key}: {}", note.message))
         } else {
             Some(unknown_ingress(facts, &ingress))

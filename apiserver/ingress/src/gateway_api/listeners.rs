@@ -94,10 +94,8 @@ impl Gateway {
         } else if ports.is_empty() {
             Some(Problem::new("ListenersNotValid", "no listener is valid".to_owned()))
         } else if *used_ports + ports.len() > NAMESPACE_PORTS {
-            Some(Problem::new(
-                "Invalid",
-                format!("the Gateways of a namespace may have {NAMESPACE_PORTS} ports together"),
-            ))
+            let message = format!("the Gateways of a namespace may have {NAMESPACE_PORTS} ports together");
+            Some(Problem::new("Invalid", message))
         } else {
             let bytes = listeners.iter().map(|listener| text::json_bytes(&listener.row)).sum();
             let limit = work.budget.take_of_namespace(&source.namespace, bytes, 0).err();
@@ -216,6 +214,17 @@ impl Listener {
         }
     }
 
+    /// `other` has the same port.
+    fn conflict_with(&self, other: &Listener) -> Option<Problem> {
+        let (reason, cause) = match (other.row.mode == Mode::Http) == (self.row.mode == Mode::Http) {
+            _ if self.refusal.is_some() || other.refusal.is_some() => return None,
+            false => ("ProtocolConflict", "and only one of them has TLS"),
+            true if other.row.host == self.row.host => ("HostnameConflict", "with the same hostname"),
+            true => return None,
+        };
+        Some(Problem::new(reason, format!("the listener {} has the port {} too, {cause}", other.name, self.port)))
+    }
+
     fn resolve_certificates<'a>(
         &mut self,
         work: &mut Work<'a>,
@@ -276,25 +285,11 @@ impl Namespaces {
 
 /// The Gateway API lets none of the listeners in a conflict win.
 fn mark_conflicts(listeners: &mut [Listener]) {
-    let conflict_of = |(index, own): (usize, &Listener)| {
-        let others = listeners.iter().enumerate().filter(|(other, _)| *other != index).map(|(_, other)| other);
-        others.filter(|other| own.refusal.is_none() && other.refusal.is_none() && other.port == own.port).find_map(
-            |other| {
-                let (reason, cause) = if (other.row.mode == Mode::Http) != (own.row.mode == Mode::Http) {
-                    ("ProtocolConflict", "and only one of them has TLS")
-                } else if other.row.host == own.row.host {
-                    ("HostnameConflict", "with the same hostname")
-                } else {
-                    return None;
-                };
-                Some(Problem::new(
-                    reason,
-                    format!("the listener {} has the port {} too, {cause}", other.name, own.port),
-                ))
-            },
-        )
+    let conflict_of = |own: &Listener| {
+        let others = listeners.iter().filter(|other| !std::ptr::eq(*other, own));
+        others.filter(|other| other.port == own.port).find_map(|other| own.conflict_with(other))
     };
-    let conflicts: Vec<Option<Problem>> = listeners.iter().enumerate().map(conflict_of).collect();
+    let conflicts: Vec<Option<Problem>> = listeners.iter().map(conflict_of).collect();
     for (listener, conflict) in listeners.iter_mut().zip(conflicts) {
         listener.refusal = listener.refusal.take().or(conflict.clone());
         listener.conflict = conflict;

@@ -48,6 +48,7 @@ use crate::{
 };
 
 /// All that a decision depends on, beside the [`ReferencedObjects`].
+#[derive(Clone, Copy)]
 pub struct GatewayApiInputs<'a> {
     /// All objects of the Gateway API, the [oldest first](ApiObject::sort).
     pub objects: &'a [&'a ApiObject],

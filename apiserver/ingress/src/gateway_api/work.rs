@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, HashMap};
 
+use minipod_api_types::ServiceBackendPort;
 use minipod_routing::{
     gateway_api::{GROUP, Source},
     route::Protocol,
@@ -15,7 +16,6 @@ use super::{
 use crate::{
     endpoints::{self, BackendRef},
     note::Note,
-    objects::BackendPort,
     sites::{Budget, ReferencedObjects, SiteDecision},
     text::quoted,
 };
@@ -26,13 +26,12 @@ pub(super) const INVALID_CERTIFICATE: &str = "InvalidCertificateRef";
 
 pub(super) struct Work<'a> {
     pub objects: &'a mut dyn ReferencedObjects,
-    labels_of: &'a dyn Fn(&str) -> BTreeMap<String, String>,
+    inputs: GatewayApiInputs<'a>,
     known_labels: HashMap<&'a str, BTreeMap<String, String>>,
     /// By their namespace.
     grants: HashMap<&'a str, Vec<&'a GrantSpec>>,
     /// The name of a BackendTLSPolicy, by the key of its Service.
     tls_policies: HashMap<String, &'a str>,
-    now_s: i64,
     pub budget: Budget<'a>,
     /// The ports of the Gateways so far, by namespace.
     pub ports: HashMap<&'a str, usize>,
@@ -56,11 +55,10 @@ impl<'a> Work<'a> {
         }
         Work {
             objects,
-            labels_of: inputs.labels_of,
+            inputs: *inputs,
             known_labels: HashMap::new(),
             grants,
             tls_policies,
-            now_s: inputs.now_s,
             budget: Budget::default(),
             ports: HashMap::new(),
             decision: SiteDecision::default(),
@@ -73,7 +71,7 @@ impl<'a> Work<'a> {
     }
 
     pub fn labels(&mut self, namespace: &'a str) -> &BTreeMap<String, String> {
-        self.known_labels.entry(namespace).or_insert_with(|| (self.labels_of)(namespace))
+        self.known_labels.entry(namespace).or_insert_with(|| (self.inputs.labels_of)(namespace))
     }
 
     /// The namespace of the object that `from` refers to. Without a grant, the error does not say whether it exists.
@@ -104,7 +102,7 @@ impl<'a> Work<'a> {
         check_kind(to, "Service").map_err(|message| Problem::new("InvalidKind", message))?;
         let namespace = self.namespace_of(route, to, "Service")?;
         let invalid = || Problem::new(NO_BACKEND, format!("{} is no name of a Service", quoted(&to.name)));
-        let port = BackendPort { name: String::new(), number: spec.port };
+        let port = ServiceBackendPort { number: spec.port.into(), ..Default::default() };
         let backend = BackendRef::new(namespace, &to.name, port).ok_or_else(invalid)?;
         let service = self.objects.service(&backend.service);
         let port =
@@ -138,7 +136,7 @@ impl<'a> Work<'a> {
             taken.map_err(|limit| invalid(format!("the Secret {shown} has no room: {limit}")))?;
             self.decision.rows.extend([pair.row.clone()]);
         }
-        let note = pair.check_validity(self.now_s, &mut self.decision.changes_at_s);
+        let note = pair.check_validity(self.inputs.now_s, &mut self.decision.changes_at_s);
         self.notes(gateway).extend(note);
         Ok(key)
     }

@@ -42,8 +42,7 @@ pub(super) fn choose<'a>(work: &mut Work<'a>, host: &str, draft: &Draft<'a>) -> 
 /// The name of the certificate for a host without a Secret of its own, if it exists. `owners` get its events.
 pub(super) fn of_cluster(work: &mut Work<'_>, host: &str, owners: impl Iterator<Item = String>) -> Option<String> {
     let owners: Vec<String> = owners.collect();
-    let settings = work.settings;
-    for default in &settings.default_certificates {
+    for default in &work.inputs.settings.default_certificates {
         if !is_broad(default) {
             if let Some(name) = of_default_secret(work, default, host, &owners) {
                 return Some(name);
@@ -62,8 +61,7 @@ pub(super) fn of_cluster(work: &mut Work<'_>, host: &str, owners: impl Iterator<
 
 /// The name of the certificate for all other hosts: the first default certificate, else a self-signed one.
 pub(super) fn default(work: &mut Work<'_>) -> Option<String> {
-    let settings = work.settings;
-    let defaults = &settings.default_certificates;
+    let defaults = &work.inputs.settings.default_certificates;
     for wildcard in defaults.iter().filter(|default| is_broad(default)) {
         ask_for(work, wildcard, &[]);
     }
@@ -87,7 +85,7 @@ fn of_default_secret(work: &mut Work<'_>, secret: &str, host: &str, owners: &[St
         None => unusable("does not exist"),
         Some(Err(why)) => unusable(&format!("is invalid: {why}")),
         Some(Ok(pair)) if pair.leaf.covers(host) => {
-            (Some(serve(work, host, pair)), pair.check_validity(work.now_s, &mut work.decision.changes_at_s))
+            (Some(serve(work, host, pair)), pair.check_validity(work.inputs.now_s, &mut work.decision.changes_at_s))
         }
         Some(Ok(_)) => return None,
     };
@@ -119,11 +117,10 @@ fn kept_for(work: &mut Work<'_>, name: &str, host: &str, owners: &[String]) -> O
 
 /// Adds a certificate to the table, and returns its name.
 fn serve(work: &mut Work<'_>, host: &str, pair: &KeyPair) -> String {
-    let (key, json) = pair.row.clone();
-    work.decision.rows.insert(key, json);
+    work.decision.rows.extend([pair.row.clone()]);
     if pair.has_known_authority
         && pair.leaf.covers(host)
-        && pair.check_validity(work.now_s, &mut work.decision.changes_at_s).is_none()
+        && pair.check_validity(work.inputs.now_s, &mut work.decision.changes_at_s).is_none()
     {
         work.trusted_hosts.insert(host.to_owned());
     }
@@ -145,7 +142,7 @@ fn use_secret<'a>(work: &mut Work<'a>, ingress: &'a Ingress, host: &str, secret:
         work.counted_secrets.insert(secret.to_owned());
     }
     serve(work, host, pair);
-    if let Some(note) = pair.check_validity(work.now_s, &mut work.decision.changes_at_s) {
+    if let Some(note) = pair.check_validity(work.inputs.now_s, &mut work.decision.changes_at_s) {
         work.note(ingress, note.at_host(host));
     }
     if !host.is_empty() && !pair.leaf.covers(host) {

@@ -14,7 +14,7 @@ use crate::{
 };
 
 pub(super) fn is_granted(work: &mut Work<'_>, server: &BackendRef, namespace: &str) -> bool {
-    work.settings.login_servers.contains(&server.service)
+    work.inputs.settings.login_servers.contains(&server.service)
         || work
             .objects
             .service(&server.service)
@@ -35,7 +35,7 @@ pub(super) fn behind_name<'a>(work: &mut Work<'_>, backend: &'a BackendRef) -> C
     let server = service.and_then(|service| {
         let mut port = backend.port.clone();
         if let Some(named) = service.spec.ports.iter().find(|it| !it.name.is_empty() && it.name == port.name) {
-            (port.name, port.number) = (String::new(), named.port.try_into().ok()?);
+            (port.name, port.number) = (String::new(), named.port);
         }
         BackendRef::of_dns_name(&service.spec.external_name, port)
     });
@@ -60,7 +60,7 @@ pub(super) fn is_guest(work: &mut Work<'_>, guest: &Ingress, rules: &HostRules, 
         match external.filter(|_| !owner.options.is_stored).map(|external| &external.server) {
             Some(AuthServer::Service(it)) => it.service == server.service && is_granted(work, server, &owner.namespace),
             // The owner has named no Service, so any namespace could offer its own.
-            Some(AuthServer::SameHost) => work.settings.login_servers.contains(&server.service),
+            Some(AuthServer::SameHost) => work.inputs.settings.login_servers.contains(&server.service),
             Some(AuthServer::Host(_)) | None => false,
         }
     })

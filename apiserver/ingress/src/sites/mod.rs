@@ -53,6 +53,7 @@ pub const HOST_PENDING: &str = "HostPending";
 const HSTS: &str = "max-age=31536000";
 
 /// All that a decision depends on, beside the [`ReferencedObjects`].
+#[derive(Clone, Copy)]
 pub struct SiteInputs<'a> {
     /// The Ingresses of the gateway's classes, the [oldest first](Ingress::sort).
     pub ingresses: &'a [&'a Ingress],
@@ -85,20 +86,20 @@ pub fn decide<'a>(
     let mut work = Work::new(inputs, objects, decision);
     let mut drafts = Drafts::new();
     for ingress in inputs.ingresses {
-        add_ingress(&mut work, inputs, ingress, &mut drafts);
+        add_ingress(&mut work, ingress, &mut drafts);
     }
     for ingress in inputs.ingresses {
-        add_to_foreign_hosts(&mut work, inputs, ingress, &mut drafts);
+        add_to_foreign_hosts(&mut work, ingress, &mut drafts);
     }
-    orphans::add(&mut work, inputs.orphans, &mut drafts);
-    shared::add(&mut work, inputs, &mut drafts);
+    orphans::add(&mut work, &mut drafts);
+    shared::add(&mut work, &mut drafts);
     share_default_backend(&mut work, &mut drafts);
     for (host, draft) in &mut drafts {
         place(&mut work, host, draft);
     }
     let mut aliases = Drafts::new();
     for host in drafts.keys() {
-        let rows = rows_of(&mut work, inputs, host, &drafts, &mut aliases);
+        let rows = rows_of(&mut work, host, &drafts, &mut aliases);
         work.decision.rows.extend(rows);
     }
     work.decision.notes.values_mut().for_each(keep_most_important);
@@ -134,8 +135,9 @@ pub fn decide_common<'a>(
     work.decision
 }
 
-fn add_ingress<'a>(work: &mut Work<'a>, inputs: &SiteInputs<'a>, ingress: &'a Ingress, drafts: &mut Drafts<'a>) {
-    let hosts = ingress.hosts.iter().filter(|(host, _)| inputs.records.owner(host) == Some(&ingress.namespace));
+fn add_ingress<'a>(work: &mut Work<'a>, ingress: &'a Ingress, drafts: &mut Drafts<'a>) {
+    let records = work.inputs.records;
+    let hosts = ingress.hosts.iter().filter(|(host, _)| records.owner(host) == Some(&ingress.namespace));
     let hosts: Vec<(&str, &HostRules)> = hosts.map(|(host, rules)| (host.as_str(), rules)).collect();
     let passwords = guards::object_bytes(work, ingress);
     let bytes = |rules: &HostRules| rules.rules.iter().map(|rule| budget::route_bytes(ingress, rule) + passwords).sum();
@@ -147,7 +149,7 @@ fn add_ingress<'a>(work: &mut Work<'a>, inputs: &SiteInputs<'a>, ingress: &'a In
         let has_guard = options.is_guarded() || options.passes_tls || !options.snippet_rules.is_empty();
         if options.closes_hosts || (has_guard && options.canary.is_none()) {
             message += ". The Ingress has a guard, so the gateway answers 503 for all paths of its hosts";
-            let aliases = ingress.aliases.keys().filter(|name| inputs.records.owner(name) == Some(&ingress.namespace));
+            let aliases = ingress.aliases.keys().filter(|name| records.owner(name) == Some(&ingress.namespace));
             for host in hosts.iter().map(|(host, _)| *host).chain(aliases.map(String::as_str)) {
                 drafts.entry(host).or_default().closed_by = Some(ingress);
             }
@@ -217,16 +219,15 @@ fn place<'a>(work: &mut Work<'a>, host: &str, draft: &mut Draft<'a>) {
 }
 
 /// The row of a site, with its certificate and HSTS.
-fn with_tls<'a>(work: &mut Work<'a>, inputs: &SiteInputs<'a>, draft: &Draft<'a>, mut site: Site) -> EncodedRow {
+fn with_tls<'a>(work: &mut Work<'a>, draft: &Draft<'a>, mut site: Site) -> EncodedRow {
     if site.passthrough.is_none() {
         site.certificate = certificates::choose(work, &site.host, draft);
         let wants_https = draft.members.iter().any(|(it, rules)| rules.has_tls || it.options.redirects_all_hosts);
-        site.hsts = match &inputs.settings.hsts {
+        let settings = work.inputs.settings;
+        site.hsts = match &settings.hsts {
             _ if !wants_https => None,
             Hsts::Always(value) => Some(value.clone()),
-            Hsts::Unset if inputs.settings.has_hsts_default && work.trusted_hosts.contains(&site.host) => {
-                Some(HSTS.into())
-            }
+            Hsts::Unset if settings.has_hsts_default && work.trusted_hosts.contains(&site.host) => Some(HSTS.into()),
             Hsts::Unset | Hsts::Off => None,
         };
     }
@@ -234,13 +235,7 @@ fn with_tls<'a>(work: &mut Work<'a>, inputs: &SiteInputs<'a>, draft: &Draft<'a>,
 }
 
 /// The rows of a host and of its aliases. A host with rules of its own is no alias.
-fn rows_of<'a>(
-    work: &mut Work<'a>,
-    inputs: &SiteInputs<'a>,
-    host: &str,
-    drafts: &Drafts<'a>,
-    aliases: &mut Drafts<'a>,
-) -> Vec<EncodedRow> {
+fn rows_of<'a>(work: &mut Work<'a>, host: &str, drafts: &Drafts<'a>, aliases: &mut Drafts<'a>) -> Vec<EncodedRow> {
     let draft = &drafts[host];
     let routes = routes::of_site(work, host, drafts);
     if !draft.has_ingress() {
@@ -252,29 +247,24 @@ fn rows_of<'a>(
     let mut main = None;
     for &(ingress, _) in &draft.members {
         for (name, alias) in ingress.aliases.iter().filter(|(_, alias)| alias.host == host) {
-            if inputs.records.owner(name) != Some(&ingress.namespace) {
-                work.note(ingress, lacking_host(inputs.plan, ingress, name, &alias.tls));
+            if work.inputs.records.owner(name) != Some(&ingress.namespace) {
+                work.note(ingress, lacking_host(work.inputs.plan, ingress, name, &alias.tls));
             } else if !drafts.get(name.as_str()).is_some_and(Draft::has_site) && !aliases.contains_key(name.as_str()) {
                 let draft = aliases.entry(name).or_insert(aliases::draft(work, ingress, name, alias));
                 let main = main.get_or_insert_with(|| aliases::Main::of(&site));
                 let site = aliases::site(work, ingress, name, alias, main);
-                rows.push(with_tls(work, inputs, draft, site));
+                rows.push(with_tls(work, draft, site));
             }
         }
     }
-    rows.push(with_tls(work, inputs, draft, site));
+    rows.push(with_tls(work, draft, site));
     rows
 }
 
 /// Notes the hosts that an Ingress does not get, unless it is their login server.
-fn add_to_foreign_hosts<'a>(
-    work: &mut Work<'a>,
-    inputs: &SiteInputs<'a>,
-    ingress: &'a Ingress,
-    drafts: &mut Drafts<'a>,
-) {
-    for (host, rules) in ingress.hosts.iter().filter(|(host, _)| inputs.records.owner(host) != Some(&ingress.namespace))
-    {
+fn add_to_foreign_hosts<'a>(work: &mut Work<'a>, ingress: &'a Ingress, drafts: &mut Drafts<'a>) {
+    let records = work.inputs.records;
+    for (host, rules) in ingress.hosts.iter().filter(|(host, _)| records.owner(host) != Some(&ingress.namespace)) {
         if let Some(draft) = drafts.get_mut(host.as_str()).filter(|draft| login::is_guest(work, ingress, rules, draft))
             && let [rule] = &rules.rules[..]
             && let bytes = budget::route_bytes(ingress, rule) + guards::object_bytes(work, ingress)
@@ -283,7 +273,7 @@ fn add_to_foreign_hosts<'a>(
             draft.candidates.push(Candidate { ingress, rule });
             work.decision.served.insert(ingress.key.clone());
         } else {
-            work.note(ingress, lacking_host(inputs.plan, ingress, host, rules));
+            work.note(ingress, lacking_host(work.inputs.plan, ingress, host, rules));
         }
     }
 }

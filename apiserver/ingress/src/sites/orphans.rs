@@ -8,7 +8,7 @@ use super::{
     work::{Candidate, Drafts, Work},
 };
 use crate::{
-    ingress::{Ingress, Rule},
+    ingress::Rule,
     note::{Note, Stage},
     text::quoted,
 };
@@ -19,9 +19,9 @@ fn path_of(rule: &Rule) -> (&str, bool) {
 
 /// An orphan counts only at the served hosts of its own namespace. It leaves alone the paths that a served Ingress has
 /// too, such as its copy for another class.
-pub(super) fn add<'a>(work: &mut Work<'a>, orphans: &[&'a Ingress], drafts: &mut Drafts<'a>) {
+pub(super) fn add<'a>(work: &mut Work<'a>, drafts: &mut Drafts<'a>) {
     let mut paths: HashMap<&str, HashSet<(&str, bool)>> = HashMap::new();
-    for &ingress in orphans.iter().filter(|it| it.options.canary.is_none()) {
+    for &ingress in work.inputs.orphans.iter().filter(|orphan| orphan.options.canary.is_none()) {
         for (host, rules) in &ingress.hosts {
             let Some(draft) = drafts.get_mut(host.as_str()) else { continue };
             let Some(&(owner, _)) = draft.members.first().filter(|it| it.0.namespace == ingress.namespace) else {

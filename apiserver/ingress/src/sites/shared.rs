@@ -6,7 +6,7 @@ use std::collections::HashSet;
 use minipod_routing::{gateway_api::Source, table::Site};
 
 use super::{
-    HOST_PENDING, SiteInputs, certificates,
+    HOST_PENDING, certificates,
     work::{Draft, Drafts, Work},
 };
 use crate::{
@@ -26,7 +26,8 @@ pub struct SharedHost {
 }
 
 /// Gives the Gateways their hosts. Call it after all Ingresses have theirs.
-pub(super) fn add<'a>(work: &mut Work<'a>, inputs: &SiteInputs<'a>, drafts: &mut Drafts<'a>) {
+pub(super) fn add<'a>(work: &mut Work<'a>, drafts: &mut Drafts<'a>) {
+    let inputs = work.inputs;
     let served = inputs.ingresses.iter().filter(|it| work.decision.served.contains(&it.key));
     let aliases: HashSet<(&str, &str)> =
         served.flat_map(|it| it.aliases.keys().map(|name| (it.namespace.as_str(), name.as_str()))).collect();

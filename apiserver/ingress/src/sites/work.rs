@@ -21,7 +21,6 @@ use crate::{
     objects::BackendService,
     passwords::{Passwords, SecretType},
     paths::Path,
-    settings::Settings,
 };
 
 /// The objects that Ingresses refer to. A key is `NAMESPACE/NAME`. Each method returns `None` for a missing object.
@@ -138,9 +137,8 @@ pub(super) type Drafts<'a> = BTreeMap<&'a str, Draft<'a>>;
 
 pub(super) struct Work<'a> {
     pub objects: &'a mut dyn ReferencedObjects,
-    pub now_s: i64,
+    pub inputs: SiteInputs<'a>,
     pub budget: Budget<'a>,
-    pub settings: &'a Settings,
     /// The Secrets whose certificates the budget has counted.
     pub counted_secrets: BTreeSet<String>,
     /// The hosts whose last chosen certificate is one that browsers trust.
@@ -152,15 +150,7 @@ impl<'a> Work<'a> {
     pub fn new(inputs: &SiteInputs<'a>, objects: &'a mut dyn ReferencedObjects, decision: SiteDecision) -> Work<'a> {
         let budget = Budget { elsewhere: Some(inputs.spent_elsewhere), ..Budget::default() };
         let (counted_secrets, trusted_hosts) = Default::default();
-        Work {
-            objects,
-            now_s: inputs.now_s,
-            budget,
-            settings: inputs.settings,
-            counted_secrets,
-            trusted_hosts,
-            decision,
-        }
+        Work { objects, inputs: *inputs, budget, counted_secrets, trusted_hosts, decision }
     }
 
     pub fn note(&mut self, ingress: &Ingress, note: Note) {
