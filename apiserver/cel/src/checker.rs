@@ -39,24 +39,18 @@ impl<'a> Declaration<'a> {
     }
 }
 
-/// The facts about an expression without mistakes.
-#[derive(Debug, PartialEq, Eq)]
-pub struct Checked {
-    /// The type of the result, such as `bool` or `string`; `None` if only a run can tell it.
-    pub result: Option<&'static str>,
-}
-
 impl Expression {
-    /// Checks the names, fields and types. Call it within [`on_large_stack`](crate::on_large_stack).
+    /// Checks the names, fields and types. Call it within [`on_large_stack`](crate::on_large_stack). Returns the type
+    /// of the result, such as `bool` or `string`; `None` if only a run can tell it.
     ///
     /// # Errors
     /// The first mistake.
-    pub fn check(&self, declarations: &[Declaration]) -> Result<Checked, String> {
+    pub fn check(&self, declarations: &[Declaration]) -> Result<Option<&'static str>, String> {
         let scope = declarations.iter().map(|declared| {
             let own = Type::of(declared.schema, declared.is_resource);
             (declared.name, if declared.is_optional { own.optional() } else { own })
         });
-        Ok(Checked { result: Checker { scope: scope.collect() }.infer(&self.tree)?.name() })
+        Ok(Checker { scope: scope.collect() }.infer(&self.tree)?.name())
     }
 }
 

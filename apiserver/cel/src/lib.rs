@@ -33,7 +33,7 @@ mod value;
 
 pub use authorizer::{AccessRequest, Decision};
 pub use budget::TIME_LIMIT;
-pub use checker::{Checked, Declaration};
+pub use checker::Declaration;
 pub use expression::{Expression, on_large_stack};
 pub use json::is_duration;
 pub use run::{Run, Variable};

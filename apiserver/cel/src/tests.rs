@@ -43,7 +43,7 @@ fn check(source: &str) -> Result<Option<&'static str>, String> {
     let object: Json = serde_json::from_str(include_str!("../testdata/object.json")).expect("JSON");
     let own = Declaration { schema: &object["schema"], is_resource: true, ..Declaration::any("self") };
     let checked = on_large_stack(|| Expression::compile(source)?.check(&[own, Declaration::any("authorizer")]));
-    Ok(checked.expect("no crash")?.result)
+    checked.expect("no crash")
 }
 
 #[test]

@@ -8,6 +8,11 @@ use crate::embedded::EMBEDDED;
 /// The keyword that keeps the fields that a schema does not list.
 pub const PRESERVE: &str = "x-kubernetes-preserve-unknown-fields";
 
+/// The names and the schemas of an object's fields.
+pub fn fields(schema: &Json) -> impl Iterator<Item = (&String, &Json)> {
+    schema["properties"].as_object().into_iter().flatten()
+}
+
 /// The schema of a member of an object; `None` if the object's schema does not know the member.
 pub fn member<'a>(schema: &'a Json, name: &str) -> Option<&'a Json> {
     schema["properties"].get(name).or(Some(&schema["additionalProperties"]).filter(|others| others.is_object()))
@@ -35,12 +40,7 @@ fn prune(trail: &mut Trail, schema: &Json, value: &mut Json, is_resource: bool, 
                     (_, Some(inner)) => remove_unknown(trail, inner, value, false),
                     (_, None) if keeps_all => {}
                     (_, None) => {
-                        let known: Vec<&str> = schema["properties"]
-                            .as_object()
-                            .into_iter()
-                            .flatten()
-                            .map(|(name, _)| name.as_str())
-                            .collect();
+                        let known: Vec<&str> = fields(schema).map(|(name, _)| name.as_str()).collect();
                         trail.unknown(name, known.into_iter());
                         return false;
                     }
@@ -85,7 +85,7 @@ pub fn set_defaults(schema: &Json, value: &mut Json) {
     }
     match value {
         Json::Object(members) => {
-            for (name, inner) in schema["properties"].as_object().into_iter().flatten() {
+            for (name, inner) in fields(schema) {
                 if !inner["default"].is_null() && !members.contains_key(name) {
                     members.insert(name.clone(), inner["default"].clone());
                 }

@@ -56,13 +56,13 @@ impl<'a> Scope<'a> {
             .into_iter()
             .filter_map(|(name, schema)| Some(Declaration { schema: schema?, ..Declaration::any(name) }))
             .collect();
-        let checked = expression.check(&declared).map_err(|why| format!("compilation failed: {why}"))?;
+        let result = expression.check(&declared).map_err(|why| format!("compilation failed: {why}"))?;
         let wanted = match wanted {
             Wanted::Any => return Ok(()),
             Wanted::Bool => "bool",
             Wanted::Text => "string",
         };
-        match checked.result {
+        match result {
             Some(found) if found != wanted => Err(format!("must evaluate to {wanted} but got {found}")),
             _ => Ok(()),
         }

@@ -4,7 +4,6 @@ use minipod_kube_schema::{Trail, elements, text};
 use minipod_proto::problem::{Problem, Reason};
 use serde_json::Value as Json;
 
-use super::structure::fields;
 use crate::{
     cel::{Declaration, Expression},
     check,
@@ -13,7 +12,7 @@ use crate::{
     lists::LIST_TYPE,
     path::{self, Path},
     rules::{Node, REASONS, RULES},
-    shape,
+    shape::{self, fields},
 };
 
 /// Kubernetes' limit for the estimated cost of one expression.
@@ -124,7 +123,7 @@ impl Walk {
             let checked =
                 self.compiled.rule(source).and_then(|compiled| Ok((compiled.check(&declarations)?, compiled)));
             let (result, expression) = match checked {
-                Ok((checked, expression)) => (checked.result, expression),
+                Ok(checked) => checked,
                 Err(why) => {
                     self.problems.push(Problem::invalid(at.field(name), source, format!("compilation failed: {why}")));
                     continue;

@@ -14,7 +14,7 @@ use crate::{
     lists::{LIST_TYPE, MAP_KEYS},
     path::Path,
     rules::RULES,
-    shape::PRESERVE,
+    shape::{PRESERVE, fields},
 };
 
 const TYPES: [&str; 6] = ["array", "boolean", "integer", "number", "object", "string"];
@@ -57,10 +57,6 @@ pub fn problems(at: Path, root: &Json, has_status: bool) -> Vec<Problem> {
     walk.root(at, root, has_status);
     walk.field(at, root);
     walk.0
-}
-
-pub fn fields(schema: &Json) -> impl Iterator<Item = (&String, &Json)> {
-    schema["properties"].as_object().into_iter().flatten()
 }
 
 /// Calls `visit` for the schemas in `allOf`, `anyOf`, `oneOf` and `not`.
