@@ -15,13 +15,14 @@ mod usage;
 
 use std::{
     collections::HashMap,
-    sync::{Arc, Mutex, PoisonError},
+    sync::{Arc, Mutex},
     time::{Duration, Instant},
 };
 
 use futures_util::future::BoxFuture;
 use minipod_apiserver_cache::Cache;
 use minipod_apiserver_storage::error::ApiError;
+use minipod_component_base::lock;
 use minipod_proto::{
     Kind,
     v1::{OpenStream, TunnelEnd, TunnelFrame, open_stream, tunnel_frame::Frame},
@@ -75,16 +76,13 @@ struct Expected {
     node: String,
     party: String,
     /// Passes the stream to the request.
-    sender: oneshot::Sender<Ends>,
+    sender: oneshot::Sender<Tunnel>,
 }
 
 /// Whether one more request of this party may wait.
 fn has_room(waiting: &HashMap<String, Expected>, party: &str) -> bool {
     waiting.len() < WAITING || waiting.values().filter(|expected| expected.party == party).count() < WAITING_FOR_EACH
 }
-
-/// The frames from an agent, and the sender of frames to the agent.
-type Ends = (Streaming<TunnelFrame>, mpsc::Sender<Result<TunnelFrame, Status>>);
 
 /// Removes the id of a request when dropped, so that the agent's stream is refused if it comes too late.
 struct Waiting<'a> {
@@ -94,7 +92,7 @@ struct Waiting<'a> {
 
 impl Drop for Waiting<'_> {
     fn drop(&mut self) {
-        self.tunnels.waiting.lock().unwrap_or_else(PoisonError::into_inner).remove(&self.id);
+        lock(&self.tunnels.waiting).remove(&self.id);
     }
 }
 
@@ -175,7 +173,7 @@ impl Tunnels {
         let id = uuid::Uuid::new_v4().to_string();
         let (sender, receiver) = oneshot::channel();
         {
-            let mut waiting = self.waiting.lock().unwrap_or_else(PoisonError::into_inner);
+            let mut waiting = lock(&self.waiting);
             if !has_room(&waiting, &open.party) {
                 return Err(ApiError::TooLarge(format!("{WAITING} requests wait for nodes already; try again later")));
             }
@@ -187,7 +185,7 @@ impl Tunnels {
             return Ok(None);
         }
         match tokio::time::timeout(ARRIVAL, receiver).await {
-            Ok(Ok((inbound, outbound))) => Ok(Some(Tunnel { inbound, outbound, node: node.to_owned() })),
+            Ok(Ok(tunnel)) => Ok(Some(tunnel)),
             _ => {
                 Err(ApiError::Unavailable(format!("node {node} did not open a stream within {} s", ARRIVAL.as_secs())))
             }
@@ -208,14 +206,14 @@ impl Tunnels {
         let Ok(Ok(Some(TunnelFrame { frame: Some(Frame::Open(id)) }))) = first else {
             return Err(ApiError::Invalid("frame: a tunnel begins with open and the id of the OpenStream".into()));
         };
-        let mut all = self.waiting.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut all = lock(&self.waiting);
         if let Some(caller) = caller.filter(|caller| all.get(&id).is_some_and(|expected| expected.node != *caller)) {
             return Err(ApiError::Forbidden(format!("open: the request is for another node than {caller}")));
         }
-        let waiting = all.remove(&id).map(|expected| expected.sender);
         let nobody = || ApiError::Precondition("open: nobody waits for this stream (any more)".into());
+        let Expected { node, sender, .. } = all.remove(&id).ok_or_else(nobody)?;
         let (outbound, receiver) = mpsc::channel(FRAMES);
-        waiting.ok_or_else(nobody)?.send((inbound, outbound)).map_err(|_| nobody())?;
+        sender.send(Tunnel { inbound, outbound, node }).map_err(|_| nobody())?;
         Ok(ReceiverStream::new(receiver))
     }
 }
@@ -242,6 +240,18 @@ impl Tunnel {
                 }
             }
         }
+    }
+
+    /// Reads all frames, and returns the last answer that `answer_in` finds in one.
+    ///
+    /// # Errors
+    /// As [`Tunnel::next`].
+    pub async fn last_answer<T>(mut self, answer_in: fn(Frame) -> Option<T>) -> Result<Option<T>, Status> {
+        let mut answer = None;
+        while let Some(frame) = self.next().await? {
+            answer = answer_in(frame).or(answer);
+        }
+        Ok(answer)
     }
 }
 

@@ -103,14 +103,12 @@ impl Dialer {
     pub fn connect<'a>(&'a self, address: &'a str) -> BoxFuture<'a, Result<Channel, String>> {
         Box::pin(async move {
             let describe = |error: tonic::transport::Error| with_causes(&error);
+            let endpoint = Endpoint::from_shared(address.to_owned());
             if !address.starts_with("https://") {
-                return set_up(Endpoint::from_shared(address.to_owned()).map_err(describe)?)
-                    .connect()
-                    .await
-                    .map_err(describe);
+                return set_up(endpoint.map_err(describe)?).connect().await.map_err(describe);
             }
             if let Some(tls) = &self.tls {
-                let endpoint = Endpoint::from_shared(address.to_owned()).and_then(|endpoint| tls.dial(endpoint));
+                let endpoint = endpoint.and_then(|endpoint| tls.dial(endpoint));
                 return set_up(endpoint.map_err(describe)?).connect().await.map_err(describe);
             }
             let pki = self.pki.get().ok_or("this API server does not have the cluster's CA yet")?;

@@ -3,12 +3,13 @@
 
 use std::{
     collections::HashMap,
-    sync::{Arc, Mutex, PoisonError},
+    sync::{Arc, Mutex},
     time::{Duration, Instant},
 };
 
 use minipod_apiserver_cache::{Cache, ReplicaSummary, SessionRecord};
 use minipod_apiserver_storage::error::ApiError;
+use minipod_component_base::lock;
 use minipod_component_base::metrics::{Gauge, Registry as Metrics};
 use minipod_proto::v1::{NodeDeleted, OpenStream, ServerMessage, server_message};
 use prost::Message as _;
@@ -45,9 +46,7 @@ impl Identity {
         let Identity { address, relay, key, secure, flags, .. } = self.clone();
         ReplicaSummary { address, nodes, relay, key, secure, flags, knows_additions: true }
     }
-}
 
-impl Identity {
     /// The identity of a starting server, with a random id and a random secret.
     #[must_use]
     pub fn new(address: String, relay: String) -> Identity {
@@ -145,7 +144,7 @@ impl Sessions {
         let (sender, control) = mpsc::channel(CONTROL);
         let (end, receiver) = watch::channel(None);
         let handle = Handle { revision, is_told_deleted: false, revoked_before_us, control: sender.clone(), end };
-        let mut open = self.open.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut open = lock(&self.open);
         if open.get(node).is_some_and(|other| other.revision > revision) {
             return Err(ApiError::Overtaken(format!("another session of node {node} has begun")));
         }
@@ -160,7 +159,7 @@ impl Sessions {
 
     /// Notes a contact with the node.
     pub fn note_contact(&self, node: &str) {
-        let mut contacts = self.contacts.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut contacts = lock(&self.contacts);
         match contacts.get_mut(node) {
             Some(at) => *at = Instant::now(),
             None => drop(contacts.insert(node.to_owned(), Instant::now())),
@@ -171,7 +170,7 @@ impl Sessions {
     /// just heard.
     pub fn silence(&self, node: &str, now: Instant) -> Duration {
         let elsewhere = self.cache.contact_elsewhere(node, &self.identity.id);
-        let mut contacts = self.contacts.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut contacts = lock(&self.contacts);
         let last = match contacts.get_mut(node) {
             Some(last) => last,
             None => contacts.entry(node.to_owned()).or_insert(now),
@@ -185,7 +184,7 @@ impl Sessions {
     /// The known nodes whose last noted contact is older than `age`, in the order of their names. Another server may
     /// have heard from them since, which [`Sessions::silence`] finds out.
     pub fn quiet_nodes(&self, age: Duration, now: Instant) -> Vec<String> {
-        let contacts = self.contacts.lock().unwrap_or_else(PoisonError::into_inner);
+        let contacts = lock(&self.contacts);
         let quiet = contacts.iter().filter(|(_, last)| now.saturating_duration_since(**last) > age);
         let mut names: Vec<String> = quiet.map(|(name, _)| name.clone()).collect();
         names.sort_unstable();
@@ -194,15 +193,14 @@ impl Sessions {
 
     /// Ends all sessions, so that their agents connect to other API servers.
     pub fn end_all(&self, why: Ending) {
-        let open = self.open.lock().unwrap_or_else(PoisonError::into_inner);
-        for handle in open.values() {
+        for handle in lock(&self.open).values() {
             handle.end.send_replace(Some(why));
         }
     }
 
     /// Ends the sessions whose certificates were revoked after they began.
     pub fn end_revoked(&self) {
-        for (node, handle) in self.open.lock().unwrap_or_else(PoisonError::into_inner).iter() {
+        for (node, handle) in lock(&self.open).iter() {
             if handle.revoked_before_us.is_some_and(|then| then != self.cache.revoked_before_us(node)) {
                 handle.end.send_replace(Some(Ending::Revoked));
             }
@@ -235,25 +233,24 @@ impl Sessions {
     /// contacts, because the old times would make all nodes seem silent.
     pub fn reset_contacts(&self) {
         let now = Instant::now();
-        self.contacts.lock().unwrap_or_else(PoisonError::into_inner).values_mut().for_each(|at| *at = now);
+        lock(&self.contacts).values_mut().for_each(|at| *at = now);
     }
 
     /// Forgets the last contact with each node for which `keep` returns false.
     pub fn forget(&self, keep: impl Fn(&str) -> bool) {
-        self.contacts.lock().unwrap_or_else(PoisonError::into_inner).retain(|node, _| keep(node));
+        lock(&self.contacts).retain(|node, _| keep(node));
     }
 
     /// Nodes with a session here.
     pub fn nodes(&self) -> Vec<String> {
-        let open = self.open.lock().unwrap_or_else(PoisonError::into_inner);
-        let mut nodes: Vec<String> = open.keys().cloned().collect();
+        let mut nodes: Vec<String> = lock(&self.open).keys().cloned().collect();
         nodes.sort();
         nodes
     }
 
     /// If the Node object of an agent with a session here was deleted, tells that agent, once in each session.
     pub fn tell_deleted(&self, is_deleted: impl Fn(&str) -> bool, pods_removed_after: Duration) {
-        let mut open = self.open.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut open = lock(&self.open);
         for (node, handle) in open.iter_mut().filter(|(node, handle)| !handle.is_told_deleted && is_deleted(node)) {
             let seconds = i64::try_from(pods_removed_after.as_secs()).unwrap_or(i64::MAX);
             let deleted = server_message::Message::NodeDeleted(NodeDeleted { pods_removed_after_seconds: seconds });
@@ -266,25 +263,16 @@ impl Sessions {
 
     /// Which API server holds a node's session, as far as this server knows.
     pub fn locate(&self, node: &str) -> SessionLocation {
-        let here = {
-            let open = self.open.lock().unwrap_or_else(PoisonError::into_inner);
-            open.get(node).map(|handle| handle.revision)
-        };
+        let here = lock(&self.open).get(node).map(|handle| handle.revision);
         let stored = self.cache.session_of(node).map(|seen| (seen.record, seen.revision));
         locate(here, stored, &self.identity.id)
     }
 
     /// Asks a node's agent to open a stream. Returns `false` if the node has no session here.
     pub async fn ask(&self, node: &str, open: OpenStream) -> bool {
-        let control = {
-            let open = self.open.lock().unwrap_or_else(PoisonError::into_inner);
-            open.get(node).map(|handle| handle.control.clone())
-        };
+        let Some(control) = lock(&self.open).get(node).map(|handle| handle.control.clone()) else { return false };
         let message = ServerMessage { message: Some(server_message::Message::OpenStream(open)) };
-        match control {
-            Some(control) => control.send(Box::new(message)).await.is_ok(),
-            None => false,
-        }
+        control.send(Box::new(message)).await.is_ok()
     }
 
     /// The identity of this server.
@@ -317,7 +305,7 @@ fn locate(here: Option<i64>, stored: Option<(Arc<SessionRecord>, i64)>, own: &st
 
 impl Drop for SessionSlot {
     fn drop(&mut self) {
-        let mut open = self.sessions.open.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut open = lock(&self.sessions.open);
         if open.get(&self.node).is_some_and(|handle| handle.revision == self.revision) {
             open.remove(&self.node);
         }

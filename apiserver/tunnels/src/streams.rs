@@ -155,7 +155,7 @@ async fn pump<T: TwoWay>(
             next = tunnel.next() => next,
             () = out.closed() => break,
         };
-        let sent = match next {
+        match next {
             Ok(Some(Frame::Taken(0))) => {
                 if let Some(end) = end.take() {
                     let out = out.clone();
@@ -164,27 +164,25 @@ async fn pump<T: TwoWay>(
                         out.send(Ok(end)).await.ok()
                     });
                 }
-                Ok(())
             }
             Ok(Some(Frame::Taken(bytes))) => {
                 // The credit never exceeds `INPUT_BYTES`, whatever the agent reports.
                 let missing = INPUT_BYTES.saturating_sub(credit.available_permits());
                 credit.add_permits(usize::try_from(bytes).unwrap_or(usize::MAX).min(missing));
-                Ok(())
             }
-            Ok(Some(frame)) => match T::from_agent(frame) {
-                Some(content) => out.send(Ok(content)).await,
-                None => Ok(()),
-            },
+            Ok(Some(frame)) => {
+                if let Some(content) = T::from_agent(frame)
+                    && out.send(Ok(content)).await.is_err()
+                {
+                    break;
+                }
+            }
             Ok(None) => break,
             Err(status) => {
                 // This fails if the user is gone, which is no problem.
                 let _ = out.send(Err(status)).await;
                 break;
             }
-        };
-        if sent.is_err() {
-            break;
         }
     }
     input.abort();

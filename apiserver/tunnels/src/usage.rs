@@ -78,13 +78,8 @@ impl Tunnels {
     }
 
     async fn measure_node(&self, node: &str, request: MeasureRequest) -> Result<NodeUsage, Status> {
-        let mut tunnel = self.open(node, open_stream::Request::Measure(request), "").await?;
-        let mut found = None;
-        while let Some(frame) = tunnel.next().await? {
-            if let Frame::Usage(usage) = frame {
-                found = Some(usage);
-            }
-        }
-        found.ok_or_else(|| Status::unavailable("its stream has ended without an answer"))
+        let tunnel = self.open(node, open_stream::Request::Measure(request), "").await?;
+        let usage_in = |frame| if let Frame::Usage(usage) = frame { Some(usage) } else { None };
+        tunnel.last_answer(usage_in).await?.ok_or_else(|| Status::unavailable("its stream has ended without an answer"))
     }
 }
