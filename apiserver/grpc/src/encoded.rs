@@ -67,9 +67,6 @@ impl<E, D: Message + Default> Decoder for ReadyCodec<E, D> {
     type Error = Status;
 
     fn decode(&mut self, buffer: &mut DecodeBuf<'_>) -> Result<Option<D>, Status> {
-        if !buffer.has_remaining() {
-            return Ok(Some(D::default()));
-        }
         D::decode(buffer).map(Some).map_err(|error| undecodable(&error))
     }
 }

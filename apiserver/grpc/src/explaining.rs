@@ -4,7 +4,7 @@
 //! sends its name, and gets questions on this stream.
 
 use std::{
-    collections::HashMap,
+    collections::{BTreeMap, HashMap},
     sync::{
         Arc, Mutex,
         atomic::{AtomicU64, Ordering},
@@ -53,7 +53,7 @@ pub struct ExplainingApi {
 #[derive(Default)]
 struct Schedulers {
     ids: AtomicU64,
-    streams: Mutex<HashMap<u64, Scheduler>>,
+    streams: Mutex<BTreeMap<u64, Scheduler>>,
 }
 
 struct Scheduler {
@@ -89,10 +89,7 @@ impl Schedulers {
     /// Streams of the schedulers with this name. The newest comes first, because it is the most likely to work.
     fn named(&self, name: &str) -> Vec<u64> {
         let streams = lock(&self.streams);
-        let mut all: Vec<u64> =
-            streams.iter().filter(|(_, scheduler)| scheduler.name == name).map(|(stream, _)| *stream).collect();
-        all.sort_unstable_by_key(|stream| std::cmp::Reverse(*stream));
-        all
+        streams.iter().rev().filter(|(_, scheduler)| scheduler.name == name).map(|(stream, _)| *stream).collect()
     }
 
     /// Asks one scheduler. Returns `None` if its stream is gone or full, or if it does not answer in time.
@@ -134,18 +131,6 @@ impl Schedulers {
                 "{known} schedulers of the name {name:?} are connected, and none has answered within {seconds} s"
             ),
         }))
-    }
-}
-
-/// Removes a scheduler from the list when dropped, however its stream ends.
-struct StreamGuard {
-    schedulers: Arc<Schedulers>,
-    stream: u64,
-}
-
-impl Drop for StreamGuard {
-    fn drop(&mut self) {
-        lock(&self.schedulers.streams).remove(&self.stream);
     }
 }
 
@@ -238,12 +223,13 @@ impl ExplainingApi {
             return Err(ApiError::Invalid("message: a scheduler's stream begins with hello".into()).into());
         };
         let (stream, receiver) = self.schedulers.join(hello.name)?;
-        let guard = StreamGuard { schedulers: Arc::clone(&self.schedulers), stream };
+        let schedulers = Arc::clone(&self.schedulers);
         tokio::spawn(async move {
             // The loop ends when the scheduler, its connection or this server ends.
             while let Ok(Some(SchedulerMessage { id, message: Some(message) })) = inbound.message().await {
-                guard.schedulers.deliver(guard.stream, id, message);
+                schedulers.deliver(stream, id, message);
             }
+            lock(&schedulers.streams).remove(&stream);
         });
         Ok(Response::new(ReceiverStream::new(receiver)))
     }

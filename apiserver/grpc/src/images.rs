@@ -85,8 +85,8 @@ impl ImagesApi {
     /// Sends a request about images to several nodes at the same time.
     async fn ask_all(&self, nodes: Vec<String>, node_request: &RequestKind, time_limit: Duration) -> ImageListSummary {
         let lists = nodes.into_iter().map(|node| async {
-            let listed = tokio::time::timeout(time_limit, ask_one(&self.tunnels, &node, node_request.clone())).await;
-            let listed = listed.unwrap_or_else(|_| {
+            let ask = async { answer(&mut self.tunnels.open(&node, node_request.clone(), "").await?).await };
+            let listed = tokio::time::timeout(time_limit, ask).await.unwrap_or_else(|_| {
                 Err(Status::deadline_exceeded(format!("no answer within {} s", time_limit.as_secs())))
             });
             let (images, error) = images_and_error(listed);
@@ -94,12 +94,6 @@ impl ImagesApi {
         });
         ImageListSummary { nodes: join_all(lists).await }
     }
-}
-
-/// A piece of an image on its way to one node.
-enum Piece {
-    Data(Bytes),
-    Complete,
 }
 
 type SaveStream = ReceiverStream<Result<ImageChunk, Status>>;
@@ -144,13 +138,13 @@ impl ImagesApi {
             };
             for sender in &senders {
                 // This fails if the node's load has failed. The node's result has the error.
-                let _ = sender.send(Piece::Data(data.clone())).await;
+                let _ = sender.send(Frame::Data(data.clone())).await;
             }
         }
         // A stream that the user aborted looks like one that ended normally. So the server tells the nodes that the
         // image is complete only if the user has sent the message `Complete`.
         for sender in senders.into_iter().filter(|_| complete) {
-            let _ = sender.send(Piece::Complete).await;
+            let _ = sender.send(Frame::End(TunnelEnd::default())).await;
         }
         let mut summary = ImageLoadSummary::default();
         for (node, load) in nodes.into_iter().zip(loads) {
@@ -256,17 +250,14 @@ async fn load_one(
     tunnels: &Tunnels,
     node: &str,
     start: ImageLoadStart,
-    mut pieces: mpsc::Receiver<Piece>,
+    mut pieces: mpsc::Receiver<Frame>,
 ) -> Result<Vec<ImageInfo>, Status> {
     let mut tunnel = tunnels.open(node, RequestKind::ImageLoad(start), "").await?;
     let outbound = tunnel.outbound.clone();
     let feed = async {
         while let Some(piece) = pieces.recv().await {
-            let (sent, complete) = match piece {
-                Piece::Data(data) => (Frame::Data(data), false),
-                Piece::Complete => (Frame::End(TunnelEnd::default()), true),
-            };
-            match tokio::time::timeout(STALL_TIMEOUT, outbound.send(frame(sent))).await {
+            let complete = matches!(piece, Frame::End(_));
+            match tokio::time::timeout(STALL_TIMEOUT, outbound.send(frame(piece))).await {
                 Ok(Ok(())) if complete => return Ok(()),
                 Ok(Ok(())) => {}
                 Ok(Err(_)) => return Err(Status::unavailable(format!("node {node} has closed the stream"))),
@@ -331,11 +322,6 @@ fn silent(_: Elapsed) -> Status {
 
 fn ended_early(node: &str) -> Status {
     Status::unavailable(format!("node {node} has ended the stream without an answer"))
-}
-
-async fn ask_one(tunnels: &Tunnels, node: &str, node_request: RequestKind) -> Result<Vec<ImageInfo>, Status> {
-    let mut tunnel = tunnels.open(node, node_request, "").await?;
-    answer(&mut tunnel).await
 }
 
 async fn answer(tunnel: &mut Tunnel) -> Result<Vec<ImageInfo>, Status> {

@@ -100,13 +100,9 @@ impl InspectionsApi {
             _ => status,
         };
         let answer = async {
-            let mut tunnel = self.tunnels.open(&node, RequestKind::Inspect(request), "").await?;
-            let mut found = None;
-            while let Some(frame) = tunnel.next().await? {
-                if let Frame::Inspection(inspection) = frame {
-                    found = Some(inspection);
-                }
-            }
+            let tunnel = self.tunnels.open(&node, RequestKind::Inspect(request), "").await?;
+            let inspection_in = |frame| if let Frame::Inspection(found) = frame { Some(found) } else { None };
+            let found = tunnel.last_answer(inspection_in).await?;
             found.ok_or_else(|| Status::unavailable("the stream has ended without an answer"))
         };
         let late =

@@ -7,7 +7,7 @@ use minipod_apiserver_nodes::volumes::{
     describe::{Described, TOKENS_ATTRIBUTE, describe},
     drivers, expansion,
 };
-use minipod_apiserver_storage::{error::ApiError, keys};
+use minipod_apiserver_storage::keys;
 use minipod_apiserver_write::{chain::WriteChain, registry::Verdict};
 use minipod_component_base::grpc_service;
 use minipod_decisions::volumes;
@@ -74,34 +74,6 @@ impl NodeVolumesApi {
         }
         Ok(serde_json::Value::Object(tokens).to_string())
     }
-
-    async fn record(&self, mut report: NodeVolumesReport) -> Result<NodeVolumesAnswer, ApiError> {
-        let registry = &self.chain.registry;
-        let key = keys::object_key(Kind::Node, "", &report.node)?;
-        // Without this, an outdated Node in the cache could make a needed write look needless.
-        registry.catch_up().await?;
-        let mut refused_drivers = BTreeMap::new();
-        let decide = |object: &Object| {
-            let Some(stored) = object.as_node() else { return Ok(Verdict::Keep) };
-            let recorded = drivers::record(stored, &report);
-            refused_drivers = recorded.refused;
-            Ok(if recorded.node == *stored { Verdict::Keep } else { Verdict::put(recorded.node) })
-        };
-        let written = registry.modify_without_admission(Kind::Node, &key, decide).await?.object;
-        for (driver, reason) in &refused_drivers {
-            let message = format!("The CSI driver {driver:?} is not registered: {reason}");
-            self.chain.recorder.of_node(written.meta(), ("Warning", "DriverRefused", message));
-        }
-        report.drivers.retain(|driver| !refused_drivers.contains_key(&driver.name));
-        let entry = registry.cache.get(Kind::CSINode, &key);
-        let stored = entry.as_ref().and_then(|entry| entry.object.as_document());
-        match written.as_node().and_then(|node| drivers::csi_node(node, &report.drivers, stored)) {
-            Some(object) if stored.is_some() => self.chain.update_as_server(object).await?,
-            Some(object) => self.chain.create_if_missing(object).await?,
-            None => {}
-        }
-        Ok(NodeVolumesAnswer { refused_drivers })
-    }
 }
 
 grpc_service! {
@@ -130,7 +102,32 @@ impl NodeVolumesApi {
     }
 
     async fn report(&self, request: Request<NodeVolumesReport>) -> Result<Response<NodeVolumesAnswer>, Status> {
-        Ok(Response::new(self.record(request.into_inner()).await?))
+        let mut report = request.into_inner();
+        let registry = &self.chain.registry;
+        let key = keys::object_key(Kind::Node, "", &report.node)?;
+        // Without this, an outdated Node in the cache could make a needed write look needless.
+        registry.catch_up().await?;
+        let mut refused_drivers = BTreeMap::new();
+        let decide = |object: &Object| {
+            let Some(stored) = object.as_node() else { return Ok(Verdict::Keep) };
+            let recorded = drivers::record(stored, &report);
+            refused_drivers = recorded.refused;
+            Ok(if recorded.node == *stored { Verdict::Keep } else { Verdict::put(recorded.node) })
+        };
+        let written = registry.modify_without_admission(Kind::Node, &key, decide).await?.object;
+        for (driver, reason) in &refused_drivers {
+            let message = format!("The CSI driver {driver:?} is not registered: {reason}");
+            self.chain.recorder.of_node(written.meta(), ("Warning", "DriverRefused", message));
+        }
+        report.drivers.retain(|driver| !refused_drivers.contains_key(&driver.name));
+        let entry = registry.cache.get(Kind::CSINode, &key);
+        let stored = entry.as_ref().and_then(|entry| entry.object.as_document());
+        match written.as_node().and_then(|node| drivers::csi_node(node, &report.drivers, stored)) {
+            Some(object) if stored.is_some() => self.chain.update_as_server(object).await?,
+            Some(object) => self.chain.create_if_missing(object).await?,
+            None => {}
+        }
+        Ok(Response::new(NodeVolumesAnswer { refused_drivers }))
     }
 
     async fn report_expansion(&self, request: Request<ExpansionReport>) -> Result<Response<ExpansionAnswer>, Status> {

@@ -52,14 +52,10 @@ impl NodeAccessApi {
     async fn accept(&self, request: Request<AcceptNodeRequest>) -> Result<Response<AcceptNodeResponse>, Status> {
         let request = request.into_inner();
         let node = keys::object_key(Kind::Node, "", &request.node)?;
-        let mut tunnel = self.tunnels.open(&node, RequestKind::Accept(request), "").await?;
-        let answered = async {
-            while tunnel.next().await?.is_some() {}
-            Ok::<(), Status>(())
-        };
+        let tunnel = self.tunnels.open(&node, RequestKind::Accept(request), "").await?;
         let late =
             |_| Status::deadline_exceeded(format!("node {node} did not answer within {} s", ACCEPT_TIMEOUT.as_secs()));
-        tokio::time::timeout(ACCEPT_TIMEOUT, answered).await.map_err(late)??;
+        tokio::time::timeout(ACCEPT_TIMEOUT, tunnel.last_answer(|_| Some(()))).await.map_err(late)??;
         Ok(Response::new(AcceptNodeResponse {}))
     }
 }

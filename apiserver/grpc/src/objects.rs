@@ -100,27 +100,6 @@ impl ObjectsApi {
         Ok(EncodedObject { kind: stored.kind, inner: stored.inner() })
     }
 
-    /// Creates many objects. Returns a result for each, in their order.
-    ///
-    /// # Errors
-    /// When there are too many objects for one call. Then none is created.
-    async fn create_each(
-        &self,
-        request: CreateManyRequest,
-        params: &WriteParams,
-    ) -> Result<CreateManyResponse, ApiError> {
-        let CreateManyRequest { objects, dry_run } = request;
-        if objects.len() > CREATE_LIMIT {
-            return Err(ApiError::Invalid(format!(
-                "objects: there are {} in one call, {CREATE_LIMIT} at the most; make several calls",
-                objects.len()
-            )));
-        }
-        let results = futures_util::stream::iter(objects)
-            .map(|object| async move { created(self.create_one(object, dry_run, params).await) });
-        Ok(CreateManyResponse { results: results.buffered(CREATE_AT_ONCE).collect().await })
-    }
-
     /// One page of a list.
     ///
     /// # Errors
@@ -226,9 +205,19 @@ impl ObjectsApi {
         Ok(Response::new(wire::decoded(&self.create_encoded(request.into_inner(), &params).await?)?))
     }
 
+    /// Returns a result for each object, in their order. Creates none if there are too many for one call.
     async fn create_many(&self, request: Request<CreateManyRequest>) -> Result<Response<CreateManyResponse>, Status> {
-        let params = WriteParams::of(&request);
-        Ok(Response::new(self.create_each(request.into_inner(), &params).await?))
+        let params = &WriteParams::of(&request);
+        let CreateManyRequest { objects, dry_run } = request.into_inner();
+        if objects.len() > CREATE_LIMIT {
+            return Err(Status::invalid_argument(format!(
+                "objects: there are {} in one call, {CREATE_LIMIT} at the most; make several calls",
+                objects.len()
+            )));
+        }
+        let results = futures_util::stream::iter(objects)
+            .map(|object| async move { created(self.create_one(object, dry_run, params).await) });
+        Ok(Response::new(CreateManyResponse { results: results.buffered(CREATE_AT_ONCE).collect().await }))
     }
 
     async fn get(&self, request: Request<GetRequest>) -> Result<Response<Object>, Status> {

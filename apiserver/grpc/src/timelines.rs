@@ -35,44 +35,6 @@ impl TimelinesApi {
         TimelinesApi { registry, tunnels }
     }
 
-    async fn timeline(&self, request: TimelineRequest) -> Result<Timeline, ApiError> {
-        let key = keys::object_key(Kind::Pod, &request.namespace, &request.pod)?;
-        self.registry.catch_up().await?;
-        let entry = self.registry.cache.get(Kind::Pod, &key).ok_or(ApiError::NotFound { kind: Kind::Pod, key })?;
-        let uid = &entry.object.meta().uid;
-        if !request.uid.is_empty() && request.uid != *uid {
-            let key = &entry.key;
-            return Err(ApiError::Precondition(format!("uid: pod {key} has the uid {uid}: it is another pod now")));
-        }
-        let committed = (entry.committed_us > 0).then(|| UNIX_EPOCH + Duration::from_micros(entry.committed_us));
-        let mut timeline = Timeline { committed: committed.map(Into::into), ..Timeline::default() };
-        let node = entry.node();
-        if node.is_empty() {
-            return Ok(timeline);
-        }
-        let stages_in = |frame| if let Frame::Timeline(found) = frame { Some(found.stages) } else { None };
-        match self.ask(node, open_stream::Request::Timeline(request), uid, "stages", stages_in).await {
-            Ok(stages) => timeline.stages = stages,
-            Err(problem) => timeline.node_problem = problem,
-        }
-        Ok(timeline)
-    }
-
-    async fn pod_use(&self, request: PodUseRequest) -> Result<PodUse, ApiError> {
-        let key = keys::object_key(Kind::Pod, &request.namespace, &request.pod)?;
-        let cache = &*self.registry.cache;
-        let entry = cache.get(Kind::Pod, &key).ok_or(ApiError::NotFound { kind: Kind::Pod, key })?;
-        let (node, meta) = (entry.node(), entry.object.meta());
-        if node.is_empty() {
-            return Ok(PodUse::default());
-        }
-        let use_in = |frame| if let Frame::PodUse(found) = frame { Some(found) } else { None };
-        let answer = self.ask(node, open_stream::Request::PodUse(request), &meta.uid, "clients", use_in).await;
-        let mut found = answer.unwrap_or_else(|node_problem| PodUse { node_problem, ..PodUse::default() });
-        found.clients.iter_mut().for_each(|client| name_client(client, &meta.namespace, cache));
-        Ok(found)
-    }
-
     /// Asks the agent about its `records` of a pod. `answer_in` finds the answer in a frame. The error is a sentence
     /// for the user.
     async fn ask<T: Default>(
@@ -83,16 +45,9 @@ impl TimelinesApi {
         records: &str,
         answer_in: fn(Frame) -> Option<T>,
     ) -> Result<T, String> {
-        let ask = async {
-            let mut tunnel = self.tunnels.open(node, question, uid).await?;
-            let mut answer = None;
-            while let Some(frame) = tunnel.next().await? {
-                answer = answer_in(frame).or(answer);
-            }
-            Ok::<_, Status>(answer.unwrap_or_default())
-        };
+        let ask = async { self.tunnels.open(node, question, uid).await?.last_answer(answer_in).await };
         match tokio::time::timeout(NODE_TIMEOUT, ask).await {
-            Ok(Ok(answer)) => Ok(answer),
+            Ok(Ok(answer)) => Ok(answer.unwrap_or_default()),
             Ok(Err(status)) if status.code() == Code::Unimplemented => {
                 Err(format!("the agent of node {node} is too old to record {records}"))
             }
@@ -111,10 +66,42 @@ grpc_service! {
 
 impl TimelinesApi {
     async fn get(&self, request: Request<TimelineRequest>) -> Result<Response<Timeline>, Status> {
-        Ok(Response::new(self.timeline(request.into_inner()).await?))
+        let request = request.into_inner();
+        let key = keys::object_key(Kind::Pod, &request.namespace, &request.pod)?;
+        self.registry.catch_up().await?;
+        let entry = self.registry.cache.get(Kind::Pod, &key).ok_or(ApiError::NotFound { kind: Kind::Pod, key })?;
+        let uid = &entry.object.meta().uid;
+        if !request.uid.is_empty() && request.uid != *uid {
+            let text = format!("uid: pod {} has the uid {uid}: it is another pod now", entry.key);
+            return Err(Status::failed_precondition(text));
+        }
+        let committed = (entry.committed_us > 0).then(|| UNIX_EPOCH + Duration::from_micros(entry.committed_us));
+        let mut timeline = Timeline { committed: committed.map(Into::into), ..Timeline::default() };
+        let node = entry.node();
+        if node.is_empty() {
+            return Ok(Response::new(timeline));
+        }
+        let stages_in = |frame| if let Frame::Timeline(found) = frame { Some(found.stages) } else { None };
+        match self.ask(node, open_stream::Request::Timeline(request), uid, "stages", stages_in).await {
+            Ok(stages) => timeline.stages = stages,
+            Err(problem) => timeline.node_problem = problem,
+        }
+        Ok(Response::new(timeline))
     }
 
     async fn get_use(&self, request: Request<PodUseRequest>) -> Result<Response<PodUse>, Status> {
-        Ok(Response::new(self.pod_use(request.into_inner()).await?))
+        let request = request.into_inner();
+        let key = keys::object_key(Kind::Pod, &request.namespace, &request.pod)?;
+        let cache = &*self.registry.cache;
+        let entry = cache.get(Kind::Pod, &key).ok_or(ApiError::NotFound { kind: Kind::Pod, key })?;
+        let (node, meta) = (entry.node(), entry.object.meta());
+        if node.is_empty() {
+            return Ok(Response::new(PodUse::default()));
+        }
+        let use_in = |frame| if let Frame::PodUse(found) = frame { Some(found) } else { None };
+        let answer = self.ask(node, open_stream::Request::PodUse(request), &meta.uid, "clients", use_in).await;
+        let mut found = answer.unwrap_or_else(|node_problem| PodUse { node_problem, ..PodUse::default() });
+        found.clients.iter_mut().for_each(|client| name_client(client, &meta.namespace, cache));
+        Ok(Response::new(found))
     }
 }
