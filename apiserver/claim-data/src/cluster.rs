@@ -14,15 +14,19 @@ use minipod_apiserver_write::{
     chain::WriteChain,
     registry::{ATTEMPTS, Registry, Verdict, encode},
 };
+use minipod_identity::User;
 use minipod_proto::{
     Kind, Resource,
+    claim_data::DataRecord,
+    claim_work::{CopyName, Inspection},
     node_loss::{MOVE_AFTER_GRACE, is_marked_silent},
     v1::{Node, Object, ObjectMeta, PersistentVolumeClaim as Claim},
 };
 use serde::Serialize;
 
-pub(crate) use crate::turns::Turn;
 use crate::{
+    agent::Agent,
+    decide::author::author_of,
     places::Places,
     setback::{Attempt, Setback},
     turns::Turns,
@@ -95,6 +99,13 @@ impl Cluster {
         entry.and_then(|entry| entry.object.as_claim().cloned()).ok_or_else(missing)
     }
 
+    /// The user whose rights a plan or a restore has.
+    pub(crate) fn author(&self, meta: &ObjectMeta) -> Attempt<User> {
+        // A server that has just started may not have read the roles yet.
+        self.chain.access.roles.refresh();
+        author_of(self.cache(), meta)
+    }
+
     pub(crate) fn node_state(&self, name: &str) -> NodeState {
         let entry = self.cache().get(Kind::Node, name);
         let lease = self.cache().lease_of(name);
@@ -139,12 +150,18 @@ impl Cluster {
         }
     }
 
-    pub(crate) fn try_turn(&self, names: Vec<String>) -> Option<Turn> {
-        self.turns.try_take(names)
+    /// As [`Agent::inspect`], unless the node is lost first.
+    pub(crate) async fn inspect(&self, node: &str, copies: &[CopyName], measure_ms: u64) -> Attempt<Inspection> {
+        self.while_heard(&[node], Agent::inspect(&self.tunnels, node, copies, measure_ms)).await
     }
 
-    pub(crate) async fn turn(&self, names: Vec<String>) -> Turn {
-        self.turns.take(names).await
+    /// As [`Cluster::change_claims`], for the same change in the record of each claim.
+    pub(crate) async fn change_records(&self, claims: &[Claim], change: impl Fn(&mut DataRecord)) -> Attempt<()> {
+        let change_claim = |_, claim: &mut Claim| {
+            claim.change_data(&change);
+            Ok(())
+        };
+        self.change_claims(claims, &[], change_claim).await
     }
 
     /// Changes claims in one transaction, and waits until the cache has the change. The transaction fails if a claim

@@ -6,7 +6,7 @@
 use std::{
     collections::{BTreeMap, BTreeSet},
     io,
-    sync::{Arc, Mutex, PoisonError},
+    sync::{Arc, Mutex},
 };
 
 use bytes::Bytes;
@@ -15,6 +15,7 @@ use minipod_apiserver_write::registry::Verdict;
 use minipod_backup::{
     CLUSTER_REPOSITORY, Manifest, Pace, Repository, S3, Shared, namespace_password, namespace_repository,
 };
+use minipod_component_base::lock;
 use minipod_proto::{
     Kind, Resource,
     claim_work::{Password, Work},
@@ -163,7 +164,7 @@ impl Destination {
     pub fn paced(&self, files: Shared) -> Shared {
         static PACES: Mutex<BTreeMap<(String, u64), Arc<Pace>>> = Mutex::new(BTreeMap::new());
         let Some(rate) = bytes_of(&self.spec.bytes_per_second) else { return files };
-        let mut paces = PACES.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut paces = lock(&PACES);
         paces.retain(|_, pace| Arc::strong_count(pace) > 1);
         let pace = paces.entry((self.name.clone(), rate)).or_insert_with(|| Pace::new(rate));
         minipod_backup::paced(files, Arc::clone(pace))

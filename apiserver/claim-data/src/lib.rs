@@ -18,14 +18,13 @@
 //! | [`protect`] | their procedures |
 //! | `standby`, `size` | renew the standby copies of some claims, and let their disks grow |
 //! | `shelf`, `destination`, `lock` | open and lock the repositories of a BackupDestination |
-//! | `cluster`, `agent`, `author`, `setback` | the jobs' access to the store and to nodes, and their errors |
+//! | `cluster`, `agent`, `setback` | the jobs' access to the store and to nodes, and their errors |
 //! | [`places`], [`turns`] | limit the jobs that work at once, and keep them apart |
 //! | `future_pods` | the pods that a workload would make for a claim |
 //! | [`decide`] | the decisions, without I/O |
 #![forbid(unsafe_code)]
 
 mod agent;
-mod author;
 mod backup;
 mod care;
 mod care_service;

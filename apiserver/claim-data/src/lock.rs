@@ -8,7 +8,7 @@ use std::{
     io,
     ops::Range,
     sync::{
-        Arc, Mutex, PoisonError,
+        Arc, Mutex,
         atomic::{AtomicBool, AtomicUsize, Ordering},
     },
     time::{Duration, Instant},
@@ -17,6 +17,7 @@ use std::{
 use bytes::Bytes;
 use minipod_apiserver_storage::{CommitOutcome, Guard, KeyWrite};
 use minipod_backup::{Shared, Storage};
+use minipod_component_base::lock;
 use tokio::sync::oneshot;
 
 use crate::{Cluster, cluster::POLL};
@@ -38,13 +39,13 @@ struct Lease {
 
 impl Lease {
     fn set(&self, until: Option<Instant>) {
-        *self.valid_until.lock().unwrap_or_else(PoisonError::into_inner) = until;
+        *lock(&self.valid_until) = until;
     }
 
     /// Waits while the store is away. Returns whether this server still has the lock.
     fn confirm(&self) -> bool {
         loop {
-            let until = *self.valid_until.lock().unwrap_or_else(PoisonError::into_inner);
+            let until = *lock(&self.valid_until);
             match until {
                 Some(until) if until <= Instant::now() => std::thread::sleep(POLL),
                 until => return until.is_some(),

@@ -10,12 +10,12 @@ use minipod_backup::Manifest;
 use minipod_component_base::grpc_service;
 use minipod_proto::{
     Kind, Resource,
-    claim_data::Role,
+    claim_data::{DataRecord, Role},
     claim_work::CopyName,
     data_kinds::{BackupPlan, OBJECTS_FILE, Phase},
     v1::{
         BackupList, BackupName, BackupObject, BackupPassword, DiscardCopiesRequest, DiscardedCopies,
-        MeasureClaimsRequest, MeasuredClaims, PersistentVolumeClaim as Claim, claim_data_server, measured_claims,
+        MeasureClaimsRequest, MeasuredClaims, claim_data_server, measured_claims,
     },
 };
 use tonic::{Request, Response, Status};
@@ -103,10 +103,8 @@ impl ClaimDataApi {
     async fn measure(&self, request: Request<MeasureClaimsRequest>) -> Result<Response<MeasuredClaims>, Status> {
         let MeasureClaimsRequest { namespace, claim: name } = request.into_inner();
         let mut by_node = BTreeMap::<String, Vec<CopyName>>::new();
-        for claim in ClusterView::list(self.0.cache(), Kind::PersistentVolumeClaim, &namespace)
-            .iter()
-            .filter_map(|it| it.as_claim())
-        {
+        let stored = ClusterView::list(self.0.cache(), Kind::PersistentVolumeClaim, &namespace);
+        for claim in stored.iter().filter_map(|object| object.as_claim()) {
             if let Some(node) = claim.node().filter(|_| name.is_empty() || claim.name() == name) {
                 by_node.entry(node.to_owned()).or_default().push(CopyName::of(claim));
             }
@@ -186,16 +184,15 @@ impl ClaimDataApi {
         let mut discarded = claim.data().spares;
         discarded.retain(|spare| matches!(spare.role, Role::Replaced | Role::SetAside | Role::Partial));
         let now = self.0.registry().now();
-        let expire = |_, claim: &mut Claim| {
-            claim.change_data(|data| {
-                for spare in data.spares.iter_mut().filter(|it| discarded.iter().any(|other| other.is_same_copy(it))) {
+        let expire = |data: &mut DataRecord| {
+            for spare in &mut data.spares {
+                if discarded.iter().any(|other| other.is_same_copy(spare)) {
                     spare.keep_for(0, now);
                 }
-            });
-            Ok(())
+            }
         };
         if !discarded.is_empty() {
-            self.0.change_claims(std::slice::from_ref(&claim), &[], expire).await?;
+            self.0.change_records(std::slice::from_ref(&claim), expire).await?;
         }
         let nodes: std::collections::BTreeSet<String> = discarded.into_iter().map(|spare| spare.node).collect();
         Ok(Response::new(DiscardedCopies { nodes: nodes.into_iter().collect() }))

@@ -2,7 +2,7 @@
 
 use std::{
     collections::BTreeMap,
-    sync::{Arc, Mutex, PoisonError, Weak},
+    sync::{Arc, Mutex, Weak},
     time::Duration,
 };
 
@@ -11,9 +11,10 @@ use minipod_api_types::ClusterView;
 use minipod_apiserver_storage::keys;
 use minipod_apiserver_write::registry::Verdict;
 use minipod_backup::Manifest;
+use minipod_component_base::lock;
 use minipod_proto::{
     Kind, Resource,
-    claim_data::LastBackup,
+    claim_data::{DataRecord, LastBackup},
     data_kinds::{BackupDestination, CARE, CareRecord},
     v1::{Object, PersistentVolumeClaim as Claim, Time},
 };
@@ -47,13 +48,13 @@ impl ClusterShelf {
     /// Shows a step in [`ClusterShelf::steps`] until the result is dropped.
     pub fn step(&self, namespace: &str, text: &str) -> Arc<str> {
         let step = Arc::from(text);
-        self.steps.lock().unwrap_or_else(PoisonError::into_inner).insert(namespace.to_owned(), Arc::downgrade(&step));
+        lock(&self.steps).insert(namespace.to_owned(), Arc::downgrade(&step));
         step
     }
 
     /// The namespaces in which the job works or waits, each with its step.
     pub fn steps(&self) -> Vec<(String, Arc<str>)> {
-        let steps = self.steps.lock().unwrap_or_else(PoisonError::into_inner);
+        let steps = lock(&self.steps);
         steps.iter().filter_map(|(namespace, step)| Some((namespace.clone(), step.upgrade()?))).collect()
     }
 
@@ -62,7 +63,7 @@ impl ClusterShelf {
         let address = location::address(&Destination::find(cluster, &self.name)?.spec);
         let wait = async {
             let _step = self.step(namespace, BUSY);
-            let turn = cluster.turn(vec![format!("repository {namespace}/{address}")]).await;
+            let turn = cluster.turns.take(vec![format!("repository {namespace}/{address}")]).await;
             let _step = self.step(namespace, WHY_WAITING);
             let place = cluster.places.take(Action::Backup, namespace).await;
             let _step = self.step(namespace, BUSY);
@@ -122,12 +123,9 @@ impl Shelf for ClusterShelf {
             if !problem.is_empty() {
                 self.cluster.warn(Kind::PersistentVolumeClaim, claim.meta(), "BackupMissing", problem.clone());
             }
-            let record = |_, claim: &mut Claim| {
-                claim.change_data(|data| (data.backup, data.backup_problem) = (backup.clone(), problem.clone()));
-                Ok(())
-            };
+            let note = |data: &mut DataRecord| (data.backup, data.backup_problem) = (backup.clone(), problem.clone());
             // The claim may have moved or gone since. The next backup or care writes the record again.
-            let _ = self.cluster.change_claims(std::slice::from_ref(claim), &[], record).await;
+            let _ = self.cluster.change_records(std::slice::from_ref(claim), note).await;
         })
     }
 

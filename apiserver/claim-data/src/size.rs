@@ -25,9 +25,7 @@ const WARN_EVERY_MS: i64 = 600_000;
 const MEASURE_MS: u64 = 1_000;
 
 async fn inspect(cluster: &Cluster, claim: &Claim, measure_ms: u64) -> Attempt<InspectedClaim> {
-    let node = claim.node().unwrap_or_default();
-    let copies = [CopyName::of(claim)];
-    let found = cluster.while_heard(&[node], Agent::inspect(&cluster.tunnels, node, &copies, measure_ms)).await?;
+    let found = cluster.inspect(claim.node().unwrap_or_default(), &[CopyName::of(claim)], measure_ms).await?;
     Ok(found.claims.first().copied().unwrap_or_default())
 }
 
@@ -90,7 +88,7 @@ async fn grow(cluster: &Cluster, claim: &Claim) -> Attempt<()> {
 async fn check_standby_has_room(cluster: &Cluster, claim: &Claim, larger: &CopyName) -> Attempt<()> {
     let node = claim.data().standby.ok_or_else(|| Setback::Wait("it has no standby copy".to_owned()))?.node;
     let copies = std::slice::from_ref(larger);
-    let found = cluster.while_heard(&[&node], Agent::inspect(&cluster.tunnels, &node, copies, 0)).await?;
+    let found = cluster.inspect(&node, copies, 0).await?;
     check_disk(copies, &[0], &found).map_err(|why| Setback::Fail(format!("node {node}: {why}")))
 }
 

@@ -8,7 +8,7 @@ use std::{
 
 use minipod_proto::{
     Kind, Resource,
-    claim_data::{Role, Standby},
+    claim_data::{DataRecord, Role, Standby},
     claim_work::{CopyName, Order, Report, Work},
     v1::PersistentVolumeClaim as Claim,
 };
@@ -80,7 +80,7 @@ fn group_of(cluster: &Cluster, seen: &Claim) -> Attempt<Group> {
 
 async fn renew_in_turn(cluster: &Cluster, claim: &Claim) -> Attempt<Duration> {
     let group = group_of(cluster, claim)?;
-    let Some(turn) = cluster.try_turn(uids(&group.claims)) else { return Ok(BUSY_PAUSE) };
+    let Some(turn) = cluster.turns.try_take(uids(&group.claims)) else { return Ok(BUSY_PAUSE) };
     let mut pause = Duration::ZERO;
     for claim in &group.claims {
         if size::settle(cluster, claim).await.is_err() {
@@ -96,7 +96,7 @@ async fn renew_in_turn(cluster: &Cluster, claim: &Claim) -> Attempt<Duration> {
         return Ok(pause);
     }
     let group = group_of(cluster, claim)?;
-    let Some(turn) = cluster.try_turn(uids(&group.claims)) else { return Ok(BUSY_PAUSE) };
+    let Some(turn) = cluster.turns.try_take(uids(&group.claims)) else { return Ok(BUSY_PAUSE) };
     let begun_ms = cluster.now_ms();
     let sent_bytes = AtomicU64::default();
     let renewed = match choose_node(cluster, &group).await {
@@ -122,11 +122,7 @@ async fn tell_failure(cluster: &Cluster, claim: &Claim, group: &Group, setback: 
         let message = format!("the standby copy is not renewed: {}", setback.message());
         cluster.warn(Kind::PersistentVolumeClaim, claim.meta(), "StandbyFailed", message);
     }
-    let note = |_, claim: &mut Claim| {
-        claim.change_data(|data| setback.message().clone_into(&mut data.standby_problem));
-        Ok(())
-    };
-    cluster.change_claims(&group.claims, &[], note).await
+    cluster.change_records(&group.claims, |data| setback.message().clone_into(&mut data.standby_problem)).await
 }
 
 async fn choose_node(cluster: &Cluster, group: &Group) -> Attempt<String> {
@@ -177,16 +173,12 @@ pub async fn round(cluster: &Cluster, group: &Group, target: &str, progress: &At
     let records: Vec<_> = claims.map(|claim| Ok(claim?.data())).collect::<Attempt<_>>()?;
     let source = group.claims.first().and_then(Claim::node).unwrap_or_default();
     let now = cluster.registry().now();
-    let is_announced = |data: &minipod_proto::claim_data::DataRecord| {
+    let is_announced = |data: &DataRecord| {
         data.standby.as_ref().is_some_and(|copy| copy.node == target)
             || data.spares.iter().any(|it| it.role == Role::Standby && it.node == target && it.epoch == data.epoch)
     };
     if !records.iter().all(is_announced) {
-        let announce = |_, claim: &mut Claim| {
-            claim.change_data(|data| record::announce_copy(data, target, Role::Standby, now));
-            Ok(())
-        };
-        cluster.change_claims(&group.claims, &[], announce).await?;
+        cluster.change_records(&group.claims, |data| record::announce_copy(data, target, Role::Standby, now)).await?;
     }
     let recorded: Vec<u64> = records.iter().map(|data| data.standby.as_ref().map_or(0, |it| it.snapshot)).collect();
     let copies: Vec<CopyName> = group.claims.iter().map(CopyName::of).collect();
@@ -208,14 +200,11 @@ pub async fn round(cluster: &Cluster, group: &Group, target: &str, progress: &At
     let present = Group::of(cluster.cache(), group.claims.clone());
     let no_failover =
         cluster.node_state(source).node.and_then(|node| why_no_failover(cluster.cache(), &node, &present));
-    let renew = |_, claim: &mut Claim| {
-        claim.change_data(|data| {
-            record::renew_standby(data, &copy, now);
-            data.no_failover = no_failover.clone().filter(|_| data.fails_over()).unwrap_or_default();
-        });
-        Ok(())
+    let renew = |data: &mut DataRecord| {
+        record::renew_standby(data, &copy, now);
+        data.no_failover = no_failover.clone().filter(|_| data.fails_over()).unwrap_or_default();
     };
-    cluster.change_claims(&group.claims, &[], renew).await?;
+    cluster.change_records(&group.claims, renew).await?;
     Ok(copy)
 }
 

@@ -14,7 +14,7 @@ use minipod_apiserver_write::{
 use minipod_clock::Timers;
 use minipod_proto::{
     Kind, Resource,
-    claim_data::{Role, Spare},
+    claim_data::{DataRecord, Role, Spare},
     claim_work::{CopyName, Work},
     claims::Directory,
     data_kinds::{self, MoveSpec, VolumeMove},
@@ -56,11 +56,8 @@ pub(crate) async fn tell_losses(cluster: &Cluster, claim: &Claim) -> Attempt<()>
             .store_event(&PendingEvent::of_controlled(Kind::PersistentVolumeClaim, claim.meta(), what))
             .await?;
     }
-    let forget = |_, claim: &mut Claim| {
-        claim.change_data(|data| data.untold_losses.retain(|message| !losses.contains(message)));
-        Ok(())
-    };
-    cluster.change_claims(std::slice::from_ref(claim), &[], forget).await
+    let forget = |data: &mut DataRecord| data.untold_losses.retain(|message| !losses.contains(message));
+    cluster.change_records(std::slice::from_ref(claim), forget).await
 }
 
 pub(crate) async fn delete(cluster: &Cluster, kind: Kind, meta: &ObjectMeta) -> Attempt<()> {
@@ -73,26 +70,19 @@ pub(crate) async fn delete(cluster: &Cluster, kind: Kind, meta: &ObjectMeta) -> 
 
 /// Returns the pause until the next try.
 pub(crate) async fn tidy(cluster: &Cluster, seen: &Claim) -> Attempt<Duration> {
-    let Some(_turn) = cluster.try_turn(vec![seen.uid().to_owned()]) else { return Ok(LOOK_PAUSE) };
+    let Some(_turn) = cluster.turns.try_take(vec![seen.uid().to_owned()]) else { return Ok(LOOK_PAUSE) };
     cluster.registry().catch_up().await?;
     let claim = cluster.claim(seen.namespace(), seen.name())?;
     let data = claim.data();
     let own = std::slice::from_ref(&claim);
     if let Some(hold) = data.hold {
         // Ending a hold is always safe: the transaction that changes the claim's directory needs it.
-        let release = |_, claim: &mut Claim| {
-            claim.change_data(|data| drop(data.hold.take_if(|present| *present == hold)));
-            Ok(())
-        };
-        return cluster.change_claims(own, &[], release).await.map(|()| Duration::ZERO);
+        cluster.change_records(own, |data| drop(data.hold.take_if(|present| *present == hold))).await?;
+        return Ok(Duration::ZERO);
     }
     let timers = Timers::now();
-    let count = |_, claim: &mut Claim| {
-        claim.change_data(|data| count_down(data, timers));
-        Ok(())
-    };
-    cluster.change_claims(own, &[], count).await?;
-    let changing_turn = cluster.try_turn(changing_turns(own));
+    cluster.change_records(own, |data| count_down(data, timers)).await?;
+    let changing_turn = cluster.turns.try_take(changing_turns(own));
     let mut outcome = Ok(Duration::ZERO);
     for spare in &data.spares {
         if tidy_at_ms(cluster.cache(), spare, true, timers).is_none() {
@@ -114,7 +104,7 @@ pub(crate) async fn tidy(cluster: &Cluster, seen: &Claim) -> Attempt<Duration> {
 /// Deletes the [`surplus`] of some claims. The caller has their [`changing_turns`]. A silent node keeps its copies
 /// until their time, and gets no new ones.
 pub(crate) async fn remove_surplus(cluster: &Cluster, claims: &[Claim], target: Option<&str>) -> Attempt<()> {
-    let _turn = cluster.turn(uids(claims)).await;
+    let _turn = cluster.turns.take(uids(claims)).await;
     for seen in claims {
         let claim = cluster.claim(seen.namespace(), seen.name())?;
         let has_directory = matches!(claim.directory(), Directory::At(_)) && !claim.is_lost();
@@ -158,8 +148,8 @@ async fn remove(cluster: &Cluster, claim: &Claim, spare: &Spare) -> Attempt<()> 
         let present = CopyName::of(claim);
         if may_be_last(spare) {
             let node = claim.node().unwrap_or_default();
-            let inspection = Agent::inspect(&cluster.tunnels, node, std::slice::from_ref(&present), 0);
-            if cluster.while_heard(&[node], inspection).await?.claims.iter().any(|found| !found.exists) {
+            let inspection = cluster.inspect(node, std::slice::from_ref(&present), 0).await?;
+            if inspection.claims.iter().any(|found| !found.exists) {
                 return Err(Setback::Wait("the claim's own directory is gone".to_owned()));
             }
         }
@@ -172,17 +162,14 @@ async fn remove(cluster: &Cluster, claim: &Claim, spare: &Spare) -> Attempt<()> 
 
 /// Without a path, the copy is gone.
 async fn record_path(cluster: &Cluster, claim: &Claim, spare: &Spare, path: Option<String>) -> Attempt<()> {
-    let record = |_, claim: &mut Claim| {
-        claim.change_data(|data| {
-            let Some(at) = data.spares.iter().position(|other| other.is_same_copy(spare)) else { return };
-            match &path {
-                Some(path) => data.spares[at].path.clone_from(path),
-                None => drop(data.spares.remove(at)),
-            }
-        });
-        Ok(())
+    let record = |data: &mut DataRecord| {
+        let Some(at) = data.spares.iter().position(|other| other.is_same_copy(spare)) else { return };
+        match &path {
+            Some(path) => data.spares[at].path.clone_from(path),
+            None => drop(data.spares.remove(at)),
+        }
     };
-    cluster.change_claims(std::slice::from_ref(claim), &[], record).await
+    cluster.change_records(std::slice::from_ref(claim), record).await
 }
 
 /// Lets the nodes delete the further copies of a deleted claim. A node that is silent keeps its copies. If the claim's

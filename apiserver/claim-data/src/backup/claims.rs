@@ -33,7 +33,7 @@ pub async fn save(run: &Run, job: ClaimsJob<'_>) -> Attempt<Vec<ClaimCopy>> {
     let cluster = &*run.cluster;
     let namespace = job.claims.first().map_or("", Resource::namespace);
     let _step = run.shelf.step(namespace, "a move, a restore or another backup uses a claim");
-    let _turn = cluster.turn(reading_turns(job.claims)).await;
+    let _turn = cluster.turns.take(reading_turns(job.claims)).await;
     let _step = run.shelf.step(namespace, "a node reads claims");
     // The claims may have moved while earlier groups were saved. If one is gone, the next attempt leaves it out.
     let present = job.claims.iter().map(|seen| cluster.claim(namespace, seen.name()));

@@ -2,7 +2,7 @@
 
 use std::{
     sync::{
-        Arc, Mutex, PoisonError,
+        Arc, Mutex,
         atomic::{AtomicU64, Ordering},
     },
     time::Duration,
@@ -11,6 +11,7 @@ use std::{
 use futures_util::future::BoxFuture;
 use minipod_apiserver_auth::table::Right;
 use minipod_backup::{ClaimCopy, Manifest};
+use minipod_component_base::lock;
 use minipod_identity::User;
 use minipod_proto::{
     Kind, Resource,
@@ -22,8 +23,6 @@ use minipod_proto::{
 use super::{claims, exec, objects, store, wake};
 use crate::{
     Cluster,
-    agent::Agent,
-    author,
     decide::location,
     destination::Destination,
     protect::{ClaimsJob, LockedRepository, Origin, Shelf, WakeOutcome},
@@ -65,16 +64,16 @@ impl Run {
 
     /// The backup has the rights that this user has now.
     pub fn author(&self) -> Attempt<User> {
-        author::user_of(&self.cluster, &self.plan.metadata)
+        self.cluster.author(&self.plan.metadata)
     }
 
     pub fn count(&self, counter: Arc<AtomicU64>, total_bytes: u64) {
-        self.parts.lock().unwrap_or_else(PoisonError::into_inner).push((counter, total_bytes));
+        lock(&self.parts).push((counter, total_bytes));
     }
 
     /// The bytes that are read, and those of all claims that have begun.
     fn progress(&self) -> (u64, u64) {
-        let parts = self.parts.lock().unwrap_or_else(PoisonError::into_inner);
+        let parts = lock(&self.parts);
         // A node also counts its second pass.
         let done_bytes = parts.iter().map(|(counter, total)| counter.load(Ordering::Relaxed).min(*total)).sum();
         (done_bytes, parts.iter().map(|(_, total)| total).sum())
@@ -112,9 +111,8 @@ impl Run {
 impl Origin for Run {
     fn has_data<'a>(&'a self, claim: &'a Claim) -> BoxFuture<'a, bool> {
         Box::pin(async move {
-            let nodes = [claim.node().unwrap_or_default()];
             let copies = [CopyName::of(claim)];
-            let asked = self.cluster.while_heard(&nodes, Agent::inspect(&self.cluster.tunnels, nodes[0], &copies, 0));
+            let asked = self.cluster.inspect(claim.node().unwrap_or_default(), &copies, 0);
             let answer = tokio::time::timeout(PROBE_TIMEOUT, asked).await;
             matches!(answer, Ok(Ok(found)) if found.claims.iter().all(|claim| claim.exists))
         })

@@ -208,8 +208,7 @@ impl Beginning<'_> {
             return Err(Setback::Fail(format!("no node fits: the agent of node {from} is too old to send data")));
         }
         let place = Some(status.place(cluster).await);
-        let found =
-            cluster.while_heard(&[&from], Agent::inspect(&cluster.tunnels, &from, &self.copies(), MEASURE_MS)).await?;
+        let found = cluster.inspect(&from, &self.copies(), MEASURE_MS).await?;
         if let Some((claim, _)) = self.group.claims.iter().zip(&found.claims).find(|(_, found)| !found.exists) {
             return Err(Setback::Retry(format!("node {from} has no directory for claim {}", claim.name())));
         }
@@ -251,8 +250,7 @@ impl Beginning<'_> {
             return Err(Setback::Fail(format!("node {}, which had the copy, is deleted: restore a backup", copy.node)));
         }
         // A node may be away without being marked as silent. After the hold, that would use up an attempt.
-        let found =
-            cluster.while_heard(&[&copy.node], Agent::inspect(&cluster.tunnels, &copy.node, &self.copies(), 0)).await?;
+        let found = cluster.inspect(&copy.node, &self.copies(), 0).await?;
         // A store that comes from a backup names a snapshot that the node has replaced since.
         let newer = found.newest_snapshot.filter(|newest| copies.iter().all(|copy| copy.snapshot < *newest));
         let recorded_ms = copies.iter().map(|copy| copy.time_ms()).min().unwrap_or_default();

@@ -1,6 +1,6 @@
 //! Chooses the node of a move or a restore, and prepares it for the copy.
 
-use minipod_proto::{Resource, claim_data::Role, data_kinds::Phase, v1::PersistentVolumeClaim as Claim};
+use minipod_proto::{Resource, claim_data::Role, data_kinds::Phase};
 use tokio::time::Instant;
 
 use super::{
@@ -84,11 +84,7 @@ impl Beginning<'_> {
         let Beginning { cluster, status, group, .. } = self;
         upkeep::remove_surplus(cluster, &group.claims, Some(target)).await?;
         let now = cluster.registry().now();
-        let announce = |_, claim: &mut Claim| {
-            claim.change_data(|data| record::announce_copy(data, target, Role::Partial, now));
-            Ok(())
-        };
-        cluster.change_claims(&group.claims, &[], announce).await?;
+        cluster.change_records(&group.claims, |data| record::announce_copy(data, target, Role::Partial, now)).await?;
         status.set(Phase::Copying, format!("node {target} is getting the data"));
         status.change(|progress| progress.total_bytes = total_bytes);
         Ok(())

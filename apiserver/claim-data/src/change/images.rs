@@ -87,12 +87,7 @@ impl ImageSupply<'_> {
 
     /// Waits for the end of a request, and returns the agent's error.
     async fn refusal(&self, node: &str, request: Request) -> Attempt<Option<Status>> {
-        let mut tunnel = self.cluster.tunnels.open_for(Party::claims(self.namespace), node, request, "").await?;
-        loop {
-            match tunnel.next().await {
-                Ok(Some(_)) => {}
-                end => return Ok(end.err()),
-            }
-        }
+        let tunnel = self.cluster.tunnels.open_for(Party::claims(self.namespace), node, request, "").await?;
+        Ok(tunnel.last_answer(|_| Some(())).await.err())
     }
 }

@@ -40,9 +40,10 @@ use self::{
 };
 use crate::{
     Cluster, care,
-    cluster::{POLL, Turn, at_step, changing_turns, request_turn, uids},
+    cluster::{POLL, at_step, changing_turns, request_turn, uids},
     decide::group::Group,
     setback::{Attempt, Setback},
+    turns::Turn,
     upkeep,
 };
 

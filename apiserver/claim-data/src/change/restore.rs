@@ -17,8 +17,6 @@ use super::{
     source::{Source, revive},
 };
 use crate::{
-    agent::Agent,
-    author,
     cluster::{changing_turns, request_turn},
     decide::restore::{node_for_undo, saved_copy, source_namespace},
     destination::Destination,
@@ -57,7 +55,7 @@ impl Beginning<'_> {
         // The restores of two claims of one pod must choose the same node.
         let of_pods = self.group.pods.iter().flat_map(minipod_proto::claims::of_pod);
         let names = of_pods.map(|claim| request_turn("choice", &status.meta.namespace, claim)).collect();
-        let choosing = cluster.turn(names).await;
+        let choosing = cluster.turns.take(names).await;
         let ChosenNode { name: target, missing_images } = self.choose_for(spec, &saved).await?;
         self.check_no_pod_is_stranded(spec, &target, &missing_images)?;
         self.announce(&target, saved.iter().map(|copy| copy.bytes).sum()).await?;
@@ -128,7 +126,7 @@ impl Beginning<'_> {
 
     /// Only a user who could restore a backup in its own namespace may take its data elsewhere.
     fn check_rights(&self, spec: &RestoreSpec) -> Attempt<()> {
-        let author = author::user_of(self.cluster, &self.status.meta)?;
+        let author = self.cluster.author(&self.status.meta)?;
         let group = Kind::VolumeRestore.group();
         let read = Right { name: spec.backup.clone(), ..Right::new("get", group, "backups") };
         let rights = [read, Right::new("create", group, Kind::VolumeRestore.plural())];
@@ -161,9 +159,7 @@ impl Beginning<'_> {
                 continue;
             }
             // After a restore of the whole cluster, the record is old, and a new machine may have that node's name.
-            let copies = [CopyName::of(claim)];
-            let inspection = Agent::inspect(&self.cluster.tunnels, &copy.node, &copies, 0);
-            let found = self.cluster.while_heard(&[&copy.node], inspection).await.ok();
+            let found = self.cluster.inspect(&copy.node, &[CopyName::of(claim)], 0).await.ok();
             let newest_ms = self.time_of_snapshot_ms(found.as_ref().and_then(|found| found.newest_snapshot));
             let is_gone = found.is_some_and(|found| found.claims.iter().all(|claim| claim.bytes == 0));
             if is_gone || copy.time_ms().max(newest_ms) <= saved_ms {

@@ -236,7 +236,7 @@ impl FromNode {
     async fn pass(&mut self, cluster: &Cluster, target: &str) -> Attempt<()> {
         try_join_all(self.pipes.iter_mut().flatten().map(Pipe::pass)).await?;
         if !self.disks.claims.is_empty() {
-            let _turn = cluster.turn(uids(&self.disks.claims)).await;
+            let _turn = cluster.turns.take(uids(&self.disks.claims)).await;
             self.disk_progress.store(0, Ordering::Relaxed);
             standby::round(cluster, &self.disks, target, &self.disk_progress).await?;
         }

@@ -2,12 +2,13 @@
 
 use std::{
     sync::{
-        Arc, Mutex, OnceLock, PoisonError,
+        Arc, Mutex, OnceLock,
         atomic::{AtomicU64, Ordering},
     },
     time::Duration,
 };
 
+use minipod_component_base::lock;
 use minipod_proto::{
     Kind,
     data_kinds::{self, Phase, Progress},
@@ -49,11 +50,11 @@ impl Status {
     }
 
     pub fn get(&self) -> Progress {
-        self.progress.lock().unwrap_or_else(PoisonError::into_inner).clone()
+        lock(&self.progress).clone()
     }
 
     pub fn change(&self, change: impl FnOnce(&mut Progress)) {
-        let mut progress = self.progress.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut progress = lock(&self.progress);
         let before = progress.clone();
         change(&mut progress);
         if *progress != before {
@@ -70,11 +71,11 @@ impl Status {
 
     /// Takes a turn. If another job has it, the status names that `other` job.
     pub async fn turn(&self, cluster: &Cluster, names: Vec<String>, other: &str) -> Turn {
-        if let Some(turn) = cluster.try_turn(names.clone()) {
+        if let Some(turn) = cluster.turns.try_take(names.clone()) {
             return turn;
         }
         self.set(Phase::Waiting, format!("it waits for {other} of the claim"));
-        cluster.turn(names).await
+        cluster.turns.take(names).await
     }
 
     /// Takes a place. If none is free, the status says so.
@@ -88,7 +89,7 @@ impl Status {
 
     /// Counts the done bytes with these counters, from zero.
     pub fn count(&self, counters: Vec<Arc<AtomicU64>>) {
-        *self.counters.lock().unwrap_or_else(PoisonError::into_inner) = counters;
+        *lock(&self.counters) = counters;
         self.change(|progress| progress.done_bytes = 0);
     }
 
@@ -99,7 +100,7 @@ impl Status {
                 self.changed.notified().await;
             }
             tokio::time::sleep(WRITE_EVERY).await;
-            let counters = self.counters.lock().unwrap_or_else(PoisonError::into_inner).clone();
+            let counters = lock(&self.counters).clone();
             let counted: u64 = counters.iter().map(|counter| counter.load(Ordering::Relaxed)).sum();
             // Each later pass counts from zero again.
             self.change(|progress| {
@@ -110,7 +111,7 @@ impl Status {
                 continue;
             }
             // Thousands of new requests of one team must not fill the store's queue.
-            let _turn = cluster.turn(vec![format!("status in {}", self.meta.namespace)]).await;
+            let _turn = cluster.turns.take(vec![format!("status in {}", self.meta.namespace)]).await;
             let present = self.get();
             if cluster.write_status(self.kind, &self.meta, &present).await.is_ok() {
                 written = present;

@@ -23,9 +23,10 @@ use super::{
 use crate::{
     Cluster,
     agent::{Agent, wrong_answer},
-    cluster::{POLL, Turn, at_step, reading_turns, uids},
+    cluster::{POLL, at_step, reading_turns, uids},
     decide::{agenda::is_drained, group::Group, images::wanted_by, record},
     setback::{Attempt, Setback},
+    turns::Turn,
     upkeep,
 };
 
@@ -51,7 +52,7 @@ pub async fn release(cluster: &Cluster, group: &Group, has_turn: bool) -> Attemp
     if !group.claims.iter().any(is_held) {
         return Ok(());
     }
-    let _turn = if has_turn { None } else { Some(cluster.turn(uids(&group.claims)).await) };
+    let _turn = if has_turn { None } else { Some(cluster.turns.take(uids(&group.claims)).await) };
     let release = |_, claim: &mut Claim| {
         if claim.data().hold.is_some() {
             claim.change_data(|data| data.hold = None);
@@ -163,7 +164,7 @@ impl Switch<'_> {
             let turn = self.status.turn(cluster, uids(claims), "a standby round").await;
             // A budget that refuses after the hold fails the change, so the answer must be a new one.
             refusal = self.refusal_of_budgets().await?;
-            if let Some(reading) = cluster.try_turn(reading_turns(claims)).filter(|_| refusal.is_none()) {
+            if let Some(reading) = cluster.turns.try_take(reading_turns(claims)).filter(|_| refusal.is_none()) {
                 return Ok(Some((turn, reading)));
             }
         }
@@ -278,7 +279,7 @@ impl Switch<'_> {
             }
             tokio::time::sleep((begun.elapsed() / 20).clamp(POLL, MAX_POLL)).await;
         }
-        Ok(reading.or_else(|| self.cluster.try_turn(reading_turns(&self.change.group.claims))))
+        Ok(reading.or_else(|| self.cluster.turns.try_take(reading_turns(&self.change.group.claims))))
     }
 
     /// Asks the claims' node. A pod that a user has deleted by force runs for a moment without its object.
