@@ -112,17 +112,12 @@ impl MemberRecord {
     /// When the file cannot be written.
     pub fn write(&self, dir: &Path) -> Result<(), GrowthError> {
         let path = dir.join(RECORD_FILE);
-        let write = || {
-            replace(
-                &path,
-                &path.with_extension("new"),
-                &serde_json::to_vec(self)?,
-                ReadableBy::Owner,
-                Fsync::ContentAndName,
-            )
-        };
-        write().map_err(|source| GrowthError::Record { path, source })
+        write_json(&path, self, Fsync::ContentAndName).map_err(|source| GrowthError::Record { path, source })
     }
+}
+
+fn write_json(path: &Path, value: &impl Serialize, fsync: Fsync) -> io::Result<()> {
+    replace(path, &path.with_extension("new"), &serde_json::to_vec(value)?, ReadableBy::Owner, fsync)
 }
 
 /// The URLs of the other members when this member last ran; `None` if it has not noted them.
@@ -246,10 +241,7 @@ async fn note_others(replica: Replica, dir: PathBuf) {
         if own.is_empty() || noted.as_ref() == Some(&urls) {
             continue;
         }
-        let write = || {
-            replace(&path, &path.with_extension("new"), &serde_json::to_vec(&urls)?, ReadableBy::Owner, Fsync::Content)
-        };
-        match write() {
+        match write_json(&path, &urls, Fsync::Content) {
             Ok(()) => noted = Some(urls),
             Err(error) => tracing::debug!(%error, "the other members are not noted yet"),
         }

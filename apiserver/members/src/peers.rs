@@ -13,7 +13,7 @@ use minipod_store::{
     remote::{Known, Remote},
     replica::run::with_causes,
 };
-use tonic::{Code, Request, Response, Status};
+use tonic::{Code, Request, Response, Status, transport::Channel};
 
 /// Time limit for the answer of a member. Members answer from memory.
 const TIMEOUT: Duration = Duration::from_secs(3);
@@ -24,58 +24,61 @@ const HASH_TIMEOUT: Duration = Duration::from_secs(15);
 /// The problem that is shown for a member whose API server does not know this call.
 pub const OLDER: &str = "its API server is of version 0.1.0, which does not tell other API servers its status";
 
-/// Asks another member for its status. Tries its peer addresses one after the other.
-///
-/// # Errors
-/// The error at the last address, if none answers.
-pub async fn ask(dialer: &Dialer, member: &Known) -> Result<StoreMemberStatus, String> {
+/// Makes a call at a member's peer addresses, one after the other. The error is that of the last address.
+async fn call_member<T, F: Future<Output = Result<T, String>>>(
+    dialer: &Dialer,
+    urls: &[String],
+    time_limit: Duration,
+    call: impl Fn(StorePeersClient<Channel>, String) -> F,
+) -> Result<T, String> {
     let mut last_error = "it has no address where other members reach it".to_owned();
-    for url in &member.peer_urls {
-        match tokio::time::timeout(TIMEOUT, ask_at(dialer, url, member.id)).await {
-            Ok(Ok(status)) => return Ok(status),
+    for url in urls {
+        let answer = async {
+            let channel = dialer.connect(url).await.map_err(|why| format!("{url} does not answer: {why}"))?;
+            call(StorePeersClient::new(channel), url.clone()).await
+        };
+        match tokio::time::timeout(time_limit, answer).await {
+            Ok(Ok(answer)) => return Ok(answer),
             Ok(Err(problem)) => last_error = problem,
-            Err(_) => last_error = format!("{url} has not answered within {} s", TIMEOUT.as_secs()),
+            Err(_) => last_error = format!("{url} has not answered within {} s", time_limit.as_secs()),
         }
     }
     Err(last_error)
 }
 
-async fn ask_at(dialer: &Dialer, url: &str, id: u64) -> Result<StoreMemberStatus, String> {
-    let channel = dialer.connect(url).await.map_err(|why| format!("{url} does not answer: {why}"))?;
-    match StorePeersClient::new(channel).status(StorePeerStatusRequest {}).await.map(Response::into_inner) {
-        Ok(StoreMember { id: other, .. }) if other != id => Err(format!("at {url} answers another member, {other:x}")),
-        Ok(member) => member.status.ok_or_else(|| format!("{url} has answered without a status")),
-        Err(status) if status.code() == Code::Unimplemented => Err(OLDER.to_owned()),
-        Err(status) => Err(format!("{url}: {}", status.message())),
-    }
-}
-
-/// Asks another member for its hash. Tries its peer addresses one after the other.
+/// Asks another member for its status.
 ///
 /// # Errors
-/// The error at the last address, if none answers.
+/// The error at its last address, if none answers.
+pub async fn ask(dialer: &Dialer, member: &Known) -> Result<StoreMemberStatus, String> {
+    let call = |mut client: StorePeersClient<Channel>, url: String| async move {
+        match client.status(StorePeerStatusRequest {}).await.map(Response::into_inner) {
+            Ok(StoreMember { id, .. }) if id != member.id => Err(format!("at {url} answers another member, {id:x}")),
+            Ok(found) => found.status.ok_or_else(|| format!("{url} has answered without a status")),
+            Err(status) if status.code() == Code::Unimplemented => Err(OLDER.to_owned()),
+            Err(status) => Err(format!("{url}: {}", status.message())),
+        }
+    };
+    call_member(dialer, &member.peer_urls, TIMEOUT, call).await
+}
+
+/// Asks another member for its hash.
+///
+/// # Errors
+/// The error at its last address, if none answers.
 pub async fn ask_hash(dialer: &Dialer, member: &StoreMember, revision: i64) -> Result<MemberHash, String> {
     // A member that has not answered the request for its status would probably just time out again.
     if !member.problem.is_empty() {
         return Err(member.problem.clone());
     }
-    let mut last_error = "it has no address where other members reach it".to_owned();
-    for url in &member.peer_urls {
-        let ask = async {
-            let channel = dialer.connect(url).await.map_err(|why| format!("{url} does not answer: {why}"))?;
-            let answer = StorePeersClient::new(channel).hash(InspectMembersRequest { revision }).await;
-            answer.map(Response::into_inner).map_err(|status| match status.code() {
-                Code::Unimplemented => "its API server is too old to send a hash".to_owned(),
-                _ => format!("{url}: {}", status.message()),
-            })
-        };
-        match tokio::time::timeout(HASH_TIMEOUT, ask).await {
-            Ok(Ok(hash)) => return Ok(hash),
-            Ok(Err(problem)) => last_error = problem,
-            Err(_) => last_error = format!("{url} has not answered within {} s", HASH_TIMEOUT.as_secs()),
-        }
-    }
-    Err(last_error)
+    let call = |mut client: StorePeersClient<Channel>, url: String| async move {
+        let answer = client.hash(InspectMembersRequest { revision }).await;
+        answer.map(Response::into_inner).map_err(|status| match status.code() {
+            Code::Unimplemented => "its API server is too old to send a hash".to_owned(),
+            _ => format!("{url}: {}", status.message()),
+        })
+    };
+    call_member(dialer, &member.peer_urls, HASH_TIMEOUT, call).await
 }
 
 /// The hash of a member that this process has a client for.
