@@ -55,7 +55,7 @@ impl AuthCheck {
             }
             _ => self.find_user(access, &peer.login, head).await?,
         };
-        let caller = Caller { user, address: peer.address };
+        let caller = Caller { user };
         let denied = |what: &str| Err(Status::permission_denied(format!("user {:?} cannot {what}", caller.user.name)));
         match needed {
             None if !is_grpc(&head.headers) => self.check_http(access, &caller, head)?,

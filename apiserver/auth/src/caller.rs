@@ -70,21 +70,19 @@ pub struct Peer {
 pub struct Caller {
     /// The user.
     pub user: Arc<User>,
-    /// The address of the client.
-    pub address: Option<SocketAddr>,
 }
 
 impl Caller {
     /// A caller with all rights. It stands for clients of the port without TLS, and for requests from this process.
     #[must_use]
-    pub fn root(address: Option<SocketAddr>) -> Caller {
-        Caller { user: Arc::new(User::new("system:admin", [MASTERS.to_owned()])), address }
+    pub fn root() -> Caller {
+        Caller { user: Arc::new(User::new("system:admin", [MASTERS.to_owned()])) }
     }
 
     /// The caller of a request. Requests that did not come through the guard come from this process.
     #[must_use]
     pub fn of<T>(request: &tonic::Request<T>) -> Caller {
-        request.extensions().get::<Caller>().cloned().unwrap_or_else(|| Caller::root(None))
+        request.extensions().get::<Caller>().cloned().unwrap_or_else(Caller::root)
     }
 
     /// Whether the caller may do everything.

@@ -21,7 +21,7 @@ use tokio::{
     sync::mpsc,
     time::timeout,
 };
-use tokio_rustls::{TlsAcceptor, rustls::ServerConfig, server::TlsStream};
+use tokio_rustls::{TlsAcceptor, rustls::ServerConfig};
 use tonic::transport::server::Connected;
 
 use crate::caller::{Login, Peer};
@@ -63,17 +63,16 @@ pub enum Door {
 
 /// An accepted connection whose login is known.
 pub struct Connection {
-    stream: Stream,
+    stream: Box<dyn Stream>,
     peer: Peer,
     may_upgrade: bool,
     opened: Instant,
 }
 
-enum Stream {
-    Plain(Coalesced<TcpStream>),
-    // Boxed, because the state of TLS is much larger than a plain connection.
-    Secure(Box<Coalesced<TlsStream<TcpStream>>>),
-}
+/// A stream with or without TLS.
+trait Stream: AsyncRead + AsyncWrite + Send + Sync + Unpin {}
+
+impl<T: AsyncRead + AsyncWrite + Send + Sync + Unpin> Stream for T {}
 
 /// Collects the connections of one or several ports into one stream.
 #[derive(Clone)]
@@ -133,15 +132,10 @@ impl Door {
 
     async fn open(&self, stream: TcpStream, address: SocketAddr) -> io::Result<Connection> {
         stream.set_nodelay(true)?;
-        let plain = |stream, login| {
-            let peer = Peer { address: Some(address), login };
-            Ok(Connection {
-                stream: Stream::Plain(Coalesced::new(stream)),
-                peer,
-                may_upgrade: false,
-                opened: Instant::now(),
-            })
+        let connection = |stream: Box<dyn Stream>, login, may_upgrade| {
+            Ok(Connection { stream, peer: Peer { address: Some(address), login }, may_upgrade, opened: Instant::now() })
         };
+        let plain = |stream: TcpStream, login| connection(Box::new(Coalesced::new(stream)), login, false);
         let (config, clients) = match self {
             Door::Plain(PlainRule::Everybody) => return plain(stream, Login::Root),
             Door::Plain(PlainRule::LocalRoot) => {
@@ -163,14 +157,8 @@ impl Door {
         let stream = timeout(HANDSHAKE_TIMEOUT, acceptor.accept(stream)).await.map_err(late)??;
         let login =
             Login::of(clients, stream.get_ref().1.peer_certificates().unwrap_or_default(), minipod_clock::now());
-        let peer = Peer { address: Some(address), login };
         let may_upgrade = stream.get_ref().1.alpn_protocol() != Some(b"h2");
-        Ok(Connection {
-            stream: Stream::Secure(Box::new(Coalesced::new(stream))),
-            peer,
-            may_upgrade,
-            opened: Instant::now(),
-        })
+        connection(Box::new(Coalesced::new(stream)), login, may_upgrade)
     }
 }
 
@@ -199,28 +187,18 @@ impl Connected for Connection {
     }
 }
 
-/// Evaluates `$call` with the inner stream, whether that is plain or uses TLS.
-macro_rules! inner {
-    ($self:ident, $stream:ident => $call:expr) => {
-        match &mut $self.get_mut().stream {
-            Stream::Plain($stream) => $call,
-            Stream::Secure($stream) => $call,
-        }
-    };
-}
-
 impl AsyncRead for Connection {
     fn poll_read(self: Pin<&mut Self>, context: &mut Context<'_>, buffer: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
         if self.needs_new_handshake() {
             return Poll::Ready(Err(io::Error::other("the client's certificate has expired or is not valid yet")));
         }
-        inner!(self, stream => Pin::new(stream).poll_read(context, buffer))
+        Pin::new(&mut self.get_mut().stream).poll_read(context, buffer)
     }
 }
 
 impl AsyncWrite for Connection {
     fn poll_write(self: Pin<&mut Self>, context: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
-        inner!(self, stream => Pin::new(stream).poll_write(context, bytes))
+        Pin::new(&mut self.get_mut().stream).poll_write(context, bytes)
     }
 
     fn poll_write_vectored(
@@ -228,7 +206,7 @@ impl AsyncWrite for Connection {
         context: &mut Context<'_>,
         slices: &[io::IoSlice<'_>],
     ) -> Poll<io::Result<usize>> {
-        inner!(self, stream => Pin::new(stream).poll_write_vectored(context, slices))
+        Pin::new(&mut self.get_mut().stream).poll_write_vectored(context, slices)
     }
 
     fn is_write_vectored(&self) -> bool {
@@ -236,10 +214,10 @@ impl AsyncWrite for Connection {
     }
 
     fn poll_flush(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
-        inner!(self, stream => Pin::new(stream).poll_flush(context))
+        Pin::new(&mut self.get_mut().stream).poll_flush(context)
     }
 
     fn poll_shutdown(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
-        inner!(self, stream => Pin::new(stream).poll_shutdown(context))
+        Pin::new(&mut self.get_mut().stream).poll_shutdown(context)
     }
 }

@@ -35,7 +35,7 @@ impl Access {
         recheck_inputs: &mut RecheckInputs,
     ) -> Result<Arc<User>, Status> {
         match login {
-            Login::Root => Ok(Caller::root(None).user),
+            Login::Root => Ok(Caller::root().user),
             Login::Refused(why) => Err(Status::unauthenticated(why.as_ref())),
             Login::Outdated(certificate, why) => Err(self.refusal_of_outdated(certificate, why)),
             Login::WithoutTls => {

@@ -66,9 +66,4 @@ impl Access {
         let (roles, long_calls) = (roles::Roles::new(Arc::clone(&cache)), recheck::LongCalls::default());
         Arc::new(Access { cache, pki, provider, long_calls, refusals: node_logins::Refusals::default(), roles })
     }
-
-    /// The reason why this server cannot serve requests now; `None` if it is ready.
-    fn trouble(&self) -> Option<String> {
-        self.cache.trouble()
-    }
 }

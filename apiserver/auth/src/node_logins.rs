@@ -1,11 +1,9 @@
 //! The rules for the certificates of nodes: which are revoked, and which may be renewed although they are *outdated*,
 //! that is, expired or not valid yet. The module also keeps the last refusal of each node, for `minictl why`.
 
-use std::{
-    collections::HashMap,
-    sync::{Mutex, PoisonError},
-};
+use std::{collections::HashMap, sync::Mutex};
 
+use minipod_component_base::lock;
 use minipod_identity::{Certificate, NODE_REMOVED, tls::Refusal, user::SCHEDULER};
 use minipod_proto::{Kind, v1::Time};
 use tokio::sync::Notify;
@@ -50,7 +48,7 @@ impl Access {
             let is_renewable = certificate.user.name == SCHEDULER && *why == Refusal::NotYetValid;
             return if is_renewable { Ok(()) } else { Err(Status::unauthenticated(why.to_string())) };
         };
-        if let Some(trouble) = self.trouble() {
+        if let Some(trouble) = self.cache.trouble() {
             return Err(Status::unavailable(trouble));
         }
         self.check_revoked(certificate)?;
@@ -74,7 +72,7 @@ impl Access {
         let Some(node) = peer.and_then(|peer| peer.login.certificate()?.user.node_name()) else { return };
         if refusal.code() != Code::Unavailable && self.cache.has(Kind::Node, node) {
             let text = refusal.message().chars().take(MAX_REFUSAL_CHARS).collect();
-            self.refusals.by_node.lock().unwrap_or_else(PoisonError::into_inner).insert(node.to_owned(), text);
+            lock(&self.refusals.by_node).insert(node.to_owned(), text);
             self.refusals.added.notify_one();
         }
     }
@@ -82,7 +80,7 @@ impl Access {
     /// Waits for refusals, and returns the last one of each node since the previous call.
     pub async fn next_refusals(&self) -> HashMap<String, String> {
         self.refusals.added.notified().await;
-        std::mem::take(&mut *self.refusals.by_node.lock().unwrap_or_else(PoisonError::into_inner))
+        std::mem::take(&mut *lock(&self.refusals.by_node))
     }
 }
 

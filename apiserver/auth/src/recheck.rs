@@ -4,13 +4,14 @@
 
 use std::{
     pin::Pin,
-    sync::{Arc, Mutex, MutexGuard, PoisonError},
+    sync::{Arc, Mutex},
     task::{Context, Poll},
     time::Duration,
 };
 
 use bytes::Bytes;
 use http_body::{Frame, SizeHint};
+use minipod_component_base::lock;
 use minipod_identity::{Certificate, User, token::Bound};
 use tokio::{sync::oneshot, time::MissedTickBehavior};
 use tonic::{Status, body::Body, codegen::http::HeaderMap};
@@ -41,19 +42,12 @@ impl RecheckInputs {
 }
 
 /// The long calls of a server. One task checks all of them, so that thousands of idle calls need not wake up.
-#[derive(Default)]
-pub(super) struct LongCalls(Mutex<Option<Vec<LongCall>>>);
+/// `None` while no task checks them.
+pub(super) type LongCalls = Mutex<Option<Vec<LongCall>>>;
 
-struct LongCall {
+pub(super) struct LongCall {
     recheck_inputs: Arc<RecheckInputs>,
     refusal: oneshot::Sender<Status>,
-}
-
-impl LongCalls {
-    /// The calls. `None` while no task checks them.
-    fn lock(&self) -> MutexGuard<'_, Option<Vec<LongCall>>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
-    }
 }
 
 /// Checks the long calls again and again, until there is none.
@@ -62,7 +56,7 @@ async fn check_calls(access: Arc<Access>) {
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
     loop {
         ticks.tick().await;
-        let calls = access.long_calls.lock().replace(Vec::new()).unwrap_or_default();
+        let calls = lock(&access.long_calls).replace(Vec::new()).unwrap_or_default();
         let mut admitted = Vec::with_capacity(calls.len());
         for call in calls.into_iter().filter(|call| !call.refusal.is_closed()) {
             match call.recheck_inputs.check(&access) {
@@ -71,7 +65,7 @@ async fn check_calls(access: Arc<Access>) {
             }
             tokio::task::coop::consume_budget().await;
         }
-        let mut calls = access.long_calls.lock();
+        let mut calls = lock(&access.long_calls);
         admitted.extend(calls.take().into_iter().flatten());
         if admitted.is_empty() {
             return;
@@ -94,7 +88,7 @@ impl Recheck {
     fn refusal(&self) -> oneshot::Receiver<Status> {
         let Recheck(access, recheck_inputs) = self;
         let (refusal, receiver) = oneshot::channel();
-        let mut calls = access.long_calls.lock();
+        let mut calls = lock(&access.long_calls);
         let is_first = calls.is_none();
         calls.get_or_insert_default().push(LongCall { recheck_inputs: Arc::clone(recheck_inputs), refusal });
         drop(calls);

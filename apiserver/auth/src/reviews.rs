@@ -219,15 +219,10 @@ impl Access {
         // A token of the OpenID Connect provider is valid only for the API server, so other audiences skip this check.
         let of_provider =
             if wanted.is_empty() || wanted.contains(&API) { self.user_of_provider(token).await } else { None };
-        let found = match of_provider {
-            Some(Ok(user)) => Ok((user, vec![API.to_owned()])),
-            Some(Err(refusal)) => Err(refusal.message().to_owned()),
-            None => {
-                let claims = self.check_token(token, &wanted).await;
-                claims.map(|claims| (tokens::user(&claims), claims.aud))
-            }
+        let (user, valid_for) = match of_provider {
+            Some(user) => (user.map_err(|refusal| refusal.message().to_owned())?, vec![API.to_owned()]),
+            None => self.check_token(token, &wanted).await.map(|claims| (tokens::user(&claims), claims.aud))?,
         };
-        let (user, valid_for) = found?;
         audiences.retain(|audience| valid_for.contains(audience));
         Ok((user, audiences))
     }

@@ -2,13 +2,14 @@
 //! store.
 
 use std::{
-    sync::{Arc, Mutex, PoisonError},
+    sync::{Arc, Mutex},
     time::Duration,
 };
 
 use minipod_apiserver_cache::Cache;
+use minipod_component_base::lock;
 use minipod_identity::rbac::{ClusterObjects, Objects, Policy, due_defaults, reconcile};
-use minipod_proto::{Kind, v1::object};
+use minipod_proto::Kind;
 use serde::de::DeserializeOwned;
 use tokio::sync::watch;
 use tonic::Status;
@@ -73,7 +74,7 @@ impl Roles {
 
     /// Builds a new policy if the roles or bindings in the cache have changed. Call it only after the cache is filled.
     pub fn refresh(&self) {
-        let (cache, mut source) = (&self.cache, self.source.lock().unwrap_or_else(PoisonError::into_inner));
+        let (cache, mut source) = (&self.cache, lock(&self.source));
         let revisions = Some(KINDS.into_iter().flat_map(|kind| cache.all(kind)).map(|entry| entry.revision).collect());
         if source.revisions == revisions {
             return;
@@ -93,8 +94,7 @@ impl Roles {
     /// Records that the default roles are stored and in the cache. From now on, the policy consists only of stored
     /// objects.
     pub fn defaults_are_stored(&self) {
-        *self.source.lock().unwrap_or_else(PoisonError::into_inner) =
-            Source { revisions: None, are_defaults_stored: true };
+        *lock(&self.source) = Source { revisions: None, are_defaults_stored: true };
         self.refresh();
     }
 }
@@ -115,12 +115,9 @@ pub fn cluster_objects(cache: &Cache) -> ClusterObjects {
 
 fn read<T: DeserializeOwned>(cache: &Cache, kind: Kind) -> Vec<T> {
     let entries = cache.all(kind);
-    let read = entries.iter().filter_map(|entry| match &entry.object.kind {
-        Some(object::Kind::Document(document)) => {
-            let read = document.read();
-            read.inspect_err(|error| tracing::error!(kind = %kind, key = entry.key, %error, "no effect")).ok()
-        }
-        _ => None,
+    let read = entries.iter().filter_map(|entry| {
+        let read = entry.object.as_document()?.read();
+        read.inspect_err(|error| tracing::error!(kind = %kind, key = entry.key, %error, "no effect")).ok()
     });
     read.collect()
 }

@@ -2,7 +2,7 @@
 
 use std::{
     fs::{self, File},
-    io::{self, ErrorKind, Write},
+    io::{self, Write},
     os::unix::fs::OpenOptionsExt,
     path::{Path, PathBuf},
 };
@@ -34,11 +34,9 @@ impl RotatingFile {
         for number in (1..last).rev() {
             fs::rename(self.backup(number), self.backup(number + 1))?;
         }
-        match fs::rename(&self.path, self.backup(1)) {
-            // Somebody else may have moved the file away.
-            Err(error) if error.kind() != ErrorKind::NotFound => return Err(error),
-            _ => self.file = append_to(&self.path)?,
-        }
+        // Somebody else may have moved the file away.
+        minipod_fs::ignore_absence(fs::rename(&self.path, self.backup(1)))?;
+        self.file = append_to(&self.path)?;
         Ok(())
     }
 }

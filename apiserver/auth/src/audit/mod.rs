@@ -16,12 +16,13 @@ use std::{
     io::Write,
     path::PathBuf,
     sync::{
-        Mutex, PoisonError,
+        Mutex,
         atomic::{AtomicBool, Ordering},
     },
 };
 
 use file::RotatingFile;
+use minipod_component_base::lock;
 use policy::Policy;
 
 use crate::FlagError;
@@ -78,7 +79,7 @@ impl AuditLog {
     /// Writes one event synchronously. There is no queue, so no event is lost when the process ends.
     fn write(&self, event: &serde_json::Value) {
         let line = format!("{event}\n");
-        let written = self.out.lock().unwrap_or_else(PoisonError::into_inner).write_all(line.as_bytes());
+        let written = lock(&self.out).write_all(line.as_bytes());
         match (self.is_failing.swap(written.is_err(), Ordering::Relaxed), written) {
             (false, Err(error)) => tracing::error!(%error, "the audit log cannot be written, and loses events"),
             (true, Ok(())) => tracing::warn!("the audit log is written again"),

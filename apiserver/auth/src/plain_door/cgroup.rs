@@ -14,9 +14,10 @@ use std::{
     io::{self, Read as _},
     os::unix::fs::{DirEntryExt as _, MetadataExt as _},
     path::{Path, PathBuf},
-    sync::{Mutex, PoisonError},
+    sync::Mutex,
 };
 
+use minipod_component_base::lock;
 use minipod_fs::mountinfo;
 
 use super::kernel::ClientSocket;
@@ -66,14 +67,13 @@ fn is_uuid(text: &[u8]) -> bool {
 }
 
 pub(super) fn is_outside_by_id(id: u64) -> io::Result<bool> {
-    let known = || OUTSIDE.lock().unwrap_or_else(PoisonError::into_inner);
-    if known().contains(&id) {
+    if lock(&OUTSIDE).contains(&id) {
         return Ok(true);
     }
     let mounts = fs::read(mountinfo::OF_PROCESS)?;
     let found = cgroup2_mounts(&mounts).iter().any(|top| has_cgroup_outside_of_pods(top, id));
     if found {
-        let mut known = known();
+        let mut known = lock(&OUTSIDE);
         if known.len() >= MAX_OUTSIDE {
             known.clear();
         }

@@ -13,10 +13,7 @@ mod kernel;
 #[cfg(test)]
 mod tests;
 
-use std::{
-    io,
-    net::{IpAddr, SocketAddr},
-};
+use std::{io, net::IpAddr};
 
 use netlink_packet_sock_diag::constants::TCP_ESTABLISHED;
 use tokio::{net::TcpStream, task};
@@ -54,16 +51,8 @@ pub async fn admits(stream: &TcpStream) -> Result<(), Refused> {
     let unknown = |error: &dyn ToString| Refused(Reason::Unknown(error.to_string()));
     let client = stream.peer_addr().map_err(|error| unknown(&error))?;
     let server = stream.local_addr().map_err(|error| unknown(&error))?;
-    let decided = task::spawn_blocking(move || admits_blocking(client, server)).await;
-    decided.map_err(|error| unknown(&error))?
-}
-
-/// As [`admits`], for the two addresses of a connection. Blocks.
-///
-/// # Errors
-/// As [`admits`].
-pub fn admits_blocking(client: SocketAddr, server: SocketAddr) -> Result<(), Refused> {
-    decide(client.ip(), kernel::client_socket(client, server), cgroup::is_outside_of_pods).map_err(Refused)
+    let check = move || decide(client.ip(), kernel::client_socket(client, server), cgroup::is_outside_of_pods);
+    task::spawn_blocking(check).await.map_err(|error| unknown(&error))?.map_err(Refused)
 }
 
 /// `socket` is the kernel's description of the client's socket. `is_outside_of_pods` can take long, so it is called
