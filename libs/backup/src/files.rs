@@ -15,7 +15,7 @@ use crate::{
     format::{
         blob::{LEVEL, Sealed},
         cipher::Cipher,
-        id::{Hasher, Id},
+        id::Id,
         pack::{self, Key, Slot},
     },
     index::Listing,
@@ -149,9 +149,7 @@ impl Files {
     }
 
     pub(crate) fn write(&self, dir: &str, parts: Vec<Bytes>) -> Result<Id, Error> {
-        let mut hasher = Hasher::new();
-        parts.iter().for_each(|part| hasher.update(part));
-        let id = hasher.finish();
+        let id = Id::of_parts(&parts);
         let name = name(dir, id);
         let write = if self.may_use_reserve && dir == PACKS { Storage::write_with_reserve } else { Storage::write };
         write(&*self.storage, &name, parts).map(|()| id).context(format_args!("write {name}"))

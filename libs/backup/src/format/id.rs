@@ -10,8 +10,12 @@ pub(crate) struct Id(#[serde(with = "hex")] pub [u8; 32]);
 
 impl Id {
     pub(crate) fn of(content: &[u8]) -> Id {
+        Id::of_parts(&[content])
+    }
+
+    pub(crate) fn of_parts(parts: &[impl AsRef<[u8]>]) -> Id {
         let mut hasher = Hasher::new();
-        hasher.update(content);
+        parts.iter().for_each(|part| hasher.update(part.as_ref()));
         hasher.finish()
     }
 

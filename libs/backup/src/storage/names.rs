@@ -2,24 +2,12 @@
 
 use std::io;
 
-use bytes::Bytes;
-use ring::digest;
+use crate::format::id::Id;
 
 /// The directories of a restic repository.
 pub(super) const DIRECTORIES: [&str; 5] = ["data", "index", "keys", "locks", "snapshots"];
 /// The directory of a destination that has the repositories of the namespaces.
 pub(super) const NAMESPACES: &str = "namespaces";
-
-/// The id under which restic stores this content.
-pub(crate) fn content_id(content: &[Bytes]) -> String {
-    let mut hash = digest::Context::new(&digest::SHA256);
-    content.iter().for_each(|part| hash.update(part));
-    hex::encode(hash.finish())
-}
-
-pub(crate) fn is_id(text: &str) -> bool {
-    text.len() == 64 && text.bytes().all(|byte| matches!(byte, b'0'..=b'9' | b'a'..=b'f'))
-}
 
 /// Whether a name ends with `data/ab/ab…`. A namespace can have the name `data` too.
 pub(super) fn is_pack(name: &str) -> bool {
@@ -50,8 +38,8 @@ pub(crate) fn check_repository_dir(dir: &str) -> io::Result<()> {
 pub(crate) fn check_repository_file(name: &str) -> io::Result<()> {
     let is_valid = match name.splitn(4, '/').collect::<Vec<_>>()[..] {
         ["config"] => true,
-        ["data", start, id] => is_id(id) && id[..2] == *start,
-        [dir, id] => dir != "data" && DIRECTORIES.contains(&dir) && is_id(id),
+        ["data", start, id] => Id::parse(id).is_some() && id[..2] == *start,
+        [dir, id] => dir != "data" && DIRECTORIES.contains(&dir) && Id::parse(id).is_some(),
         _ => false,
     };
     require(is_valid, name, "a file of a restic repository")

@@ -5,6 +5,7 @@ use std::{io, ops::Range, sync::Arc};
 use bytes::Bytes;
 
 use super::{Shared, Storage, names};
+use crate::format::id::Id;
 
 /// The files below a directory of `storage`.
 pub fn below(storage: Shared, dir: &str) -> Shared {
@@ -92,7 +93,7 @@ impl Storage for Restricted {
         if !["data/", "index/", "snapshots/"].iter().any(|dir| name.starts_with(dir)) {
             return refuse("the storage accepts only packs, indexes and snapshots");
         }
-        if !name.ends_with(&names::content_id(&content)) {
+        if !name.ends_with(&Id::of_parts(&content).to_string()) {
             return refuse("the name of a file must be the SHA-256 of its content");
         }
         self.storage.write(name, content)
