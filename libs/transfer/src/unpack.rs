@@ -15,6 +15,7 @@ use nix::sys::stat::{Mode, SFlag, UtimensatFlags, fchmod, fstat, fstatat, futime
 use nix::sys::time::TimeSpec;
 use nix::unistd::{Gid, Uid, UnlinkatFlags, fchown, fchownat, linkat, symlinkat, unlinkat};
 
+use crate::pack::kind;
 use crate::path::{join, leads_out, names, split};
 use crate::path_root::{PathRoot, is_pseudo, open_below};
 use crate::{MAX_DIRECTORIES, TransferError};
@@ -83,13 +84,12 @@ impl Unpacker {
     /// Also when `name` is not a single file name.
     pub fn begin(base: &PathRoot, path: &[u8], name: &[u8], policy: Policy) -> Result<Self, TransferError> {
         let failed = |path: &[u8], error: io::Error| TransferError::io("open", path, error);
-        let bad_name = || TransferError::Refused { path: lossy(name), why: "it is no name of a file" };
         if !name.is_empty() && names(name).is_none_or(|names| names.len() != 1) {
-            return Err(bad_name());
+            return Err(refused(name, "it is no name of a file"));
         }
         let mut root_path = path.to_vec();
         let (dir, name) = match base.open(path) {
-            Ok(dir) if is_dir(&dir) => {
+            Ok(dir) if fstat(&dir).is_ok_and(|stat| kind(&stat) == SFlag::S_IFDIR) => {
                 root_path = if path.ends_with(b"/") { [path, name].concat() } else { join(path, name) };
                 (dir, name.to_vec())
             }
@@ -129,13 +129,10 @@ impl Unpacker {
             return Err(refused(b"", "it comes after the end"));
         }
         match frame {
-            Frame::Data(data) => match &mut self.file {
-                Some((file, entry)) => {
-                    file.write_all(&data)
-                        .map_err(|error| TransferError::io("write", entry_name(&entry.path), error))?;
-                }
-                None => return Err(refused(b"", "content without a file")),
-            },
+            Frame::Data(data) => {
+                let (file, entry) = self.file.as_mut().ok_or_else(|| refused(b"", "content without a file"))?;
+                file.write_all(&data).map_err(|error| TransferError::io("write", entry_name(&entry.path), error))?;
+            }
             Frame::Entry(entry) => {
                 self.finish_file()?;
                 return self.create_entry(entry);
@@ -223,17 +220,13 @@ impl Unpacker {
     }
 
     fn open_dir(&self, path: &[u8], entry: &[u8]) -> Result<OwnedFd, TransferError> {
-        let dir = match open_below(self.dir.as_fd(), path, OFlag::O_PATH | OFlag::O_DIRECTORY) {
-            Ok(dir) => dir,
-            Err(error) => {
-                return Err(match error.raw_os_error().map(Errno::from_raw) {
-                    Some(Errno::ELOOP) => refused(entry, "a link lies on its way"),
-                    Some(Errno::ENOTDIR) => refused(entry, "something else than a directory lies on its way"),
-                    Some(Errno::ENOENT) => refused(entry, "its directory is not there"),
-                    _ => TransferError::io("open the directory of", entry_name(entry), error),
-                });
-            }
-        };
+        let opened = open_below(self.dir.as_fd(), path, OFlag::O_PATH | OFlag::O_DIRECTORY);
+        let dir = opened.map_err(|error| match error.raw_os_error().map(Errno::from_raw) {
+            Some(Errno::ELOOP) => refused(entry, "a link lies on its way"),
+            Some(Errno::ENOTDIR) => refused(entry, "something else than a directory lies on its way"),
+            Some(Errno::ENOENT) => refused(entry, "its directory is not there"),
+            _ => TransferError::io("open the directory of", entry_name(entry), error),
+        })?;
         if is_pseudo(&dir).map_err(|error| TransferError::io("look at the directory of", entry_name(entry), error))? {
             return Err(TransferError::Pseudo { path: entry_name(entry) });
         }
@@ -343,12 +336,7 @@ fn remove_existing(dir: BorrowedFd<'_>, name: &[u8], entry: &CopyEntry) -> Resul
 }
 
 fn kind_at(dir: BorrowedFd<'_>, name: &[u8]) -> Option<SFlag> {
-    let stat = fstatat(dir, name, AtFlags::AT_SYMLINK_NOFOLLOW).ok()?;
-    Some(SFlag::from_bits_truncate(stat.st_mode) & SFlag::S_IFMT)
-}
-
-fn is_dir(fd: &OwnedFd) -> bool {
-    fstat(fd).is_ok_and(|stat| SFlag::from_bits_truncate(stat.st_mode) & SFlag::S_IFMT == SFlag::S_IFDIR)
+    fstatat(dir, name, AtFlags::AT_SYMLINK_NOFOLLOW).ok().map(|stat| kind(&stat))
 }
 
 /// Ignores EPERM: a user who may not set a file's owner, permissions or times still gets the file.
