@@ -27,12 +27,6 @@ pub struct Changes {
     datagram: Vec<u8>,
 }
 
-impl std::fmt::Debug for Changes {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("Changes").finish_non_exhaustive()
-    }
-}
-
 impl Changes {
     /// Starts to receive changes.
     ///

@@ -62,15 +62,6 @@ pub(super) struct RuleInputs {
     pub(super) api: Option<ApiForward>,
 }
 
-/// Turns on forwarding and masquerade for the pods of this node.
-///
-/// # Errors
-/// As [`prepare_machine`] and [`apply`]. The other one is still done.
-pub(super) fn enable(config: &NetConfig, wanted: &RuleInputs) -> io::Result<()> {
-    let applied = apply(config, wanted);
-    prepare_machine(config).and(applied)
-}
-
 /// Makes the machine forward the packets of pods and Services, and checks that its nft is new enough.
 ///
 /// # Errors
@@ -241,9 +232,8 @@ fn rules(config: &NetConfig, wanted: &RuleInputs, has_ipv6: bool) -> String {
         )
     };
     let (mut tunnel, mut ipv6) = (String::new(), delete_ipv6_table(&table, has_ipv6));
-    if !peers.is_empty() {
-        let peers: Vec<String> = peers.iter().map(Ipv4Addr::to_string).collect();
-        tunnel = guard(&format!("ip saddr != {{ {} }} ", peers.join(", ")));
+    if let Some(peers) = set_of(peers) {
+        tunnel = guard(&format!("ip saddr != {peers} "));
         if has_ipv6 {
             ipv6 = format!("table ip6 {table}\nflush table ip6 {table}\ntable ip6 {table} {{\n{}}}\n", guard(""));
         }
@@ -327,6 +317,12 @@ fn port_rule(forward: &PortForward) -> String {
 pub(super) fn table_name(bridge: &str) -> String {
     let plain = |c: char| if c.is_ascii_alphanumeric() { c } else { '_' };
     format!("minipod_{}", bridge.chars().map(plain).collect::<String>())
+}
+
+/// A set for nft; `None` if it would be empty, which nft refuses.
+pub(super) fn set_of(elements: impl IntoIterator<Item: ToString>) -> Option<String> {
+    let elements: Vec<String> = elements.into_iter().map(|element| element.to_string()).collect();
+    (!elements.is_empty()).then(|| format!("{{ {} }}", elements.join(", ")))
 }
 
 pub(super) fn nft(rules: &str) -> io::Result<()> {

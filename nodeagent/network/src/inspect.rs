@@ -1,13 +1,12 @@
-//! Reads the actual state of the pod network from the kernel and the disk, for `minictl check`. Changes nothing.
+//! Reads the actual state of the pod network from the disk, for `minictl check`. Changes nothing.
 
+use std::fs;
 use std::net::Ipv4Addr;
 use std::path::Path;
-use std::{fs, io};
 
 use minipod_fs::file_error;
 
-use super::netlink::Netlink;
-use super::{Cidr, NetError, Netns, links};
+use super::NetError;
 
 /// The resources of the pod network that belong to one pod.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -31,11 +30,4 @@ pub(super) fn reserved(data_dir: &Path) -> Result<Vec<(String, Ipv4Addr)>, NetEr
         }
     }
     Ok(all)
-}
-
-/// The namespace's addresses that are pod addresses of `cidr`. The bridge's address does not count as a pod address.
-pub(super) fn addresses(netns: &Netns, cidr: Cidr) -> io::Result<Vec<Ipv4Addr>> {
-    let answers = Netlink::open_in(netns)?.dump(links::all_addresses())?;
-    let all = answers.iter().filter_map(links::own_address).map(|(ip, _)| ip);
-    Ok(all.filter(|ip| cidr.pod_number(*ip).is_some()).collect())
 }

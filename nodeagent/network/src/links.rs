@@ -186,16 +186,11 @@ fn local_address(address: &AddressMessage) -> Option<Ipv4Addr> {
 
 /// A route through the gateway `via`. Without a destination it is the default route.
 pub(super) fn route(destination: Option<Cidr>, via: Ipv4Addr, protocol: RouteProtocol) -> RouteMessage {
-    let mut message = RouteMessage::default();
-    message.header.address_family = AddressFamily::Inet;
+    let mut message = route_to(destination);
     message.header.table = RouteHeader::RT_TABLE_MAIN;
     message.header.protocol = protocol;
     message.header.scope = RouteScope::Universe;
     message.header.kind = RouteType::Unicast;
-    if let Some(cidr) = destination {
-        message.header.destination_prefix_length = cidr.prefix;
-        message.attributes.push(RouteAttribute::Destination(RouteAddress::Inet(cidr.base)));
-    }
     message.attributes.push(RouteAttribute::Gateway(RouteAddress::Inet(via)));
     message
 }
@@ -225,34 +220,26 @@ pub(super) fn tunnel_route(
 
 /// One of the agent's routes, described only by its destination. That is enough to remove it.
 pub(super) fn agent_route(destination: Cidr) -> RouteMessage {
-    let mut message = RouteMessage::default();
-    message.header.address_family = AddressFamily::Inet;
+    let mut message = route_to(Some(destination));
     message.header.table = RouteHeader::RT_TABLE_MAIN;
     message.header.protocol = ROUTE_PROTOCOL;
     message.header.scope = RouteScope::NoWhere;
-    message.header.destination_prefix_length = destination.prefix;
-    message.attributes.push(RouteAttribute::Destination(RouteAddress::Inet(destination.base)));
     message
 }
 
 /// Asks how the kernel would send a packet to `ip`.
 pub(super) fn look_up_route(ip: Ipv4Addr) -> RouteNetlinkMessage {
-    let mut message = RouteMessage::default();
-    message.header.address_family = AddressFamily::Inet;
-    message.header.destination_prefix_length = 32;
-    message.attributes = vec![RouteAttribute::Destination(RouteAddress::Inet(ip))];
-    RouteNetlinkMessage::GetRoute(message)
+    RouteNetlinkMessage::GetRoute(route_to(Some(Cidr::around(ip, 32))))
 }
 
 /// Asks for all IPv4 routes.
 pub(super) fn all_routes() -> RouteNetlinkMessage {
-    let mut message = RouteMessage::default();
-    message.header.address_family = AddressFamily::Inet;
-    RouteNetlinkMessage::GetRoute(message)
+    RouteNetlinkMessage::GetRoute(route_to(None))
 }
 
 /// Reads the destination and the path of a route that the agent has made. `None` for all other routes.
-pub(super) fn parse_agent_route(message: &RouteMessage) -> Option<(Cidr, NodePath)> {
+pub(super) fn parse_agent_route(answer: &RouteNetlinkMessage) -> Option<(Cidr, NodePath)> {
+    let RouteNetlinkMessage::NewRoute(message) = answer else { return None };
     if message.header.protocol != ROUTE_PROTOCOL {
         return None;
     }
@@ -374,6 +361,16 @@ impl Link {
 fn port(info: &LinkInfo) -> Option<u16> {
     let LinkInfo::Data(InfoData::Vxlan(options)) = info else { return None };
     options.iter().find_map(|attribute| if let InfoVxlan::Port(port) = attribute { Some(*port) } else { None })
+}
+
+fn route_to(destination: Option<Cidr>) -> RouteMessage {
+    let mut message = RouteMessage::default();
+    message.header.address_family = AddressFamily::Inet;
+    if let Some(cidr) = destination {
+        message.header.destination_prefix_length = cidr.prefix;
+        message.attributes.push(RouteAttribute::Destination(RouteAddress::Inet(cidr.base)));
+    }
+    message
 }
 
 fn named(name: &str, attributes: impl IntoIterator<Item = LinkAttribute>) -> LinkMessage {

@@ -13,7 +13,7 @@ use netlink_sys::{Socket, SocketAddr};
 use crate::netns::Netns;
 
 /// Size of the receive buffer. The kernel puts at most 32 KiB into one answer of a dump.
-const ANSWER_BYTES: usize = 64 << 10;
+pub(super) const ANSWER_BYTES: usize = 64 << 10;
 
 /// A connection to the kernel for the network namespace in which it was opened. Any thread may use it.
 pub(super) struct Netlink {
@@ -37,9 +37,8 @@ impl Netlink {
         Self::connect(Socket::new(NETLINK_ROUTE)?)
     }
 
-    fn connect(mut socket: Socket) -> io::Result<Self> {
-        socket.bind_auto()?;
-        socket.connect(&SocketAddr::new(0, 0))?;
+    fn connect(socket: Socket) -> io::Result<Self> {
+        let socket = connect_to_kernel(socket)?;
         // With this option, the kernel's error messages have no copy of the request.
         socket.set_cap_ack(true)?;
         Ok(Self { socket, sequence: 0, answer: Vec::with_capacity(ANSWER_BYTES) })
@@ -138,8 +137,16 @@ impl Netlink {
     }
 }
 
+/// Connects a new netlink socket of any protocol.
+pub(super) fn connect_to_kernel(mut socket: Socket) -> io::Result<Socket> {
+    socket.bind_auto()?;
+    socket.connect(&SocketAddr::new(0, 0))?;
+    Ok(socket)
+}
+
 /// Decodes the messages of a datagram.
 pub(super) fn messages(mut rest: &[u8]) -> io::Result<Vec<NetlinkMessage<RouteNetlinkMessage>>> {
+    let malformed = |error| io::Error::new(io::ErrorKind::InvalidData, error);
     let mut messages = Vec::new();
     while !rest.is_empty() {
         let length = NetlinkBuffer::new_checked(rest).map_err(malformed)?.length() as usize;
@@ -150,10 +157,6 @@ pub(super) fn messages(mut rest: &[u8]) -> io::Result<Vec<NetlinkMessage<RouteNe
         rest = rest.get(length.next_multiple_of(4)..).unwrap_or_default();
     }
     Ok(messages)
-}
-
-fn malformed(error: netlink_packet_core::DecodeError) -> io::Error {
-    io::Error::new(io::ErrorKind::InvalidData, error)
 }
 
 fn retry<T>(mut call: impl FnMut() -> io::Result<T>) -> io::Result<T> {

@@ -22,7 +22,9 @@ use super::netlink::Netlink;
 use super::policies::frames;
 use super::ports::{PortForward, PortForwards, PortMapping};
 use super::reachability::{ProbedNodes, Reachability};
-use super::requests::{all_links, creation_error, delete_link, delete_link_named, find_link, is_errno, netlink_error};
+use super::requests::{
+    all_links, creation_error, delete_link, delete_link_named, find_link, ignore_errno, is_errno, netlink_error,
+};
 use super::routes::{self, NodeRoute, Tunnel};
 use super::{ApiForward, Attachment, Cidr, NetError, Netns, conntrack, echo, firewall, inspect};
 
@@ -85,14 +87,6 @@ impl NetConfig {
 pub struct PodNetwork {
     /// The pod's only address.
     pub ip: Ipv4Addr,
-    /// Prefix length of the node's pod CIDR.
-    pub prefix: u8,
-    /// The MAC address, derived from `ip`: `0a:58:…`.
-    pub mac: [u8; 6],
-    /// The interface inside the pod: `eth0`.
-    pub ifname: String,
-    /// The bridge's address, which is the pod's default gateway.
-    pub gateway: Ipv4Addr,
     /// The veth's other end, on the node.
     pub host_ifname: String,
 }
@@ -182,7 +176,8 @@ impl Network {
             rules_outcome: Ok(()),
             closed: false,
         };
-        state.rules_outcome = firewall::enable(&config, &state.rules()).map_err(|error| error.to_string());
+        let applied = firewall::apply(&config, &state.rules());
+        state.rules_outcome = firewall::prepare_machine(&config).and(applied).map_err(|error| error.to_string());
         let state = Mutex::new(state);
         let shared = Arc::new(Shared { config, bridge_index, state, changed: Condvar::new() });
         shared.group_veths()?;
@@ -220,20 +215,10 @@ impl Network {
             hairpin.map_err(|e| netlink_error("turn frames around on veth", &name, e))?;
             (ip, name, index)
         };
-        let cidr = self.shared.config.pod_cidr;
-        configure_inside(&mut inside, pod_index, ip, cidr).map_err(|(what, e)| netlink_error(what, uid, e))?;
-        self.shared.set_forwards(
-            uid,
-            mappings.iter().map(|mapping| PortForward { mapping: *mapping, pod_ip: ip }).collect(),
-        )?;
-        Ok(PodNetwork {
-            ip,
-            prefix: cidr.prefix,
-            mac: mac_of(ip),
-            ifname: POD_IFNAME.to_owned(),
-            gateway: cidr.gateway(),
-            host_ifname,
-        })
+        configure_inside(&mut inside, uid, pod_index, ip, self.shared.config.pod_cidr)?;
+        let forwards = mappings.iter().map(|mapping| PortForward { mapping: *mapping, pod_ip: ip }).collect();
+        self.shared.set_forwards(uid, forwards)?;
+        Ok(PodNetwork { ip, host_ifname })
     }
 
     /// Changes the `hostPort`s of a pod that is attached. If they stay the same, open connections are not touched.
@@ -308,8 +293,7 @@ impl Network {
         if state.ports.reconcile(live)? {
             firewall::apply(&self.shared.config, &state.rules()).map_err(NetError::Ports)?;
         }
-        let names: HashSet<String> =
-            live.iter().flat_map(|uid| (0..MAX_VETH_NAMES).map(|n| veth_name(uid, n))).collect();
+        let names: HashSet<String> = live.iter().flat_map(|uid| veth_names(uid)).collect();
         for link in self.shared.veths(&mut state.netlink)? {
             match link.alias.strip_prefix(ALIAS) {
                 Some(uid) if live.contains(uid) => continue,
@@ -349,7 +333,10 @@ impl Network {
     /// # Errors
     /// When the namespace cannot be entered or read.
     pub fn addresses_in(&self, netns: &Netns) -> io::Result<Vec<Ipv4Addr>> {
-        inspect::addresses(netns, self.shared.config.pod_cidr)
+        let answers = Netlink::open_in(netns)?.dump(links::all_addresses())?;
+        let all = answers.iter().filter_map(links::own_address).map(|(ip, _)| ip);
+        // The bridge's address does not count as a pod address.
+        Ok(all.filter(|ip| self.shared.config.pod_cidr.pod_number(*ip).is_some()).collect())
     }
 
     /// Whether no pod has an address.
@@ -473,22 +460,6 @@ impl Network {
         }
         repaired
     }
-
-    /// Removes the bridge, its veths, the routes and the firewall table. For tests.
-    ///
-    /// # Errors
-    /// An error of netlink.
-    pub fn shutdown(self) -> Result<(), NetError> {
-        let shared = &self.shared;
-        firewall::disable(&shared.config.bridge);
-        frames::remove(&shared.config.bridge);
-        let netlink = &mut shared.lock().netlink;
-        routes::apply(netlink, &shared.config, routes::Plan::default())?;
-        for link in shared.veths(netlink)? {
-            delete_link(netlink, &link)?;
-        }
-        delete_link_named(netlink, &shared.config.bridge)
-    }
 }
 
 /// Removes the packet rules, the routes, the tunnel and the bridge of an agent that does not run. The links of its pods
@@ -581,8 +552,7 @@ impl Shared {
         netns: &Netns,
     ) -> Result<(String, u32), NetError> {
         let alias = format!("{ALIAS}{uid}");
-        for n in 0..MAX_VETH_NAMES {
-            let name = veth_name(uid, n);
+        for name in veth_names(uid) {
             if let Some(link) = self.create(host, &name, &alias, ip, netns)? {
                 let here = link.master == Some(self.bridge_index);
                 let ours = link.alias == alias || (link.alias.is_empty() && here);
@@ -640,13 +610,9 @@ impl Shared {
         let state = &mut *self.lock();
         for link in self.veths(&mut state.netlink)? {
             let Some(ip) = link.alias.strip_prefix(ALIAS).and_then(|uid| state.ipam.get(uid)) else { continue };
-            match state.netlink.call(links::set_group(&link.name, frames::group_of(ip)), 0) {
-                // The veth of a pod that ends may be gone by now.
-                Err(error) if !is_errno(&error, Errno::ENODEV) => {
-                    return Err(netlink_error("set the group of veth", &link.name, error));
-                }
-                _ => {}
-            }
+            let grouped = state.netlink.call(links::set_group(&link.name, frames::group_of(ip)), 0);
+            // The veth of a pod that ends may be gone by now.
+            ignore_errno(grouped, Errno::ENODEV).map_err(|e| netlink_error("set the group of veth", &link.name, e))?;
         }
         Ok(())
     }
@@ -697,15 +663,12 @@ pub(super) fn delete_connections(is_meant: impl Fn(&conntrack::Connection) -> bo
 /// The prefix of the names of the pods' veths on the node.
 const VETH: &str = "mp";
 
-/// The `n`th candidate for the name of a pod's veth. It has 14 bytes; the kernel allows 15.
-fn veth_name(uid: &str, n: u32) -> String {
-    let hash = Sha256::new().chain_update(uid).chain_update(n.to_le_bytes()).finalize();
-    format!("{VETH}{}", hex::encode(&hash[..6]))
-}
-
-/// The names that a pod's veth can have, the most likely first.
+/// The names that a pod's veth can have, the most likely first. Each has 14 bytes; the kernel allows 15.
 pub fn veth_names(uid: &str) -> impl Iterator<Item = String> {
-    (0..MAX_VETH_NAMES).map(move |n| veth_name(uid, n))
+    (0..MAX_VETH_NAMES).map(move |n| {
+        let hash = Sha256::new().chain_update(uid).chain_update(n.to_le_bytes()).finalize();
+        format!("{VETH}{}", hex::encode(&hash[..6]))
+    })
 }
 
 /// Whether the veth of a pod can have this name.
@@ -715,8 +678,8 @@ pub fn is_veth_name(name: &str) -> bool {
 
 fn remove_veths(netlink: &mut Netlink, uid: &str) -> Result<(), NetError> {
     let alias = format!("{ALIAS}{uid}");
-    for n in 0..MAX_VETH_NAMES {
-        match find_link(netlink, &veth_name(uid, n))? {
+    for name in veth_names(uid) {
+        match find_link(netlink, &name)? {
             None => break,
             Some(link) if link.alias == alias => delete_link(netlink, &link)?,
             Some(_) => {}
@@ -728,51 +691,37 @@ fn remove_veths(netlink: &mut Netlink, uid: &str) -> Result<(), NetError> {
 /// Configures a pod's interfaces: brings `lo` and `eth0` up, and adds the address and the routes. The gateway is the
 /// only address that the pod reaches directly. So packets to the other pods of the node pass the node's rules too,
 /// which Services and NetworkPolicies need.
-fn configure_inside(
-    inside: &mut Netlink,
-    index: u32,
-    ip: Ipv4Addr,
-    cidr: Cidr,
-) -> Result<(), (&'static str, io::Error)> {
-    let steps = [
-        "set up lo in pod",
-        "keep IPv6 from eth0 in pod",
-        "set up eth0 in pod",
-        "add the address of pod",
-        "add the route to the gateway of pod",
-        "add the default route of pod",
-    ];
+fn configure_inside(inside: &mut Netlink, uid: &str, index: u32, ip: Ipv4Addr, cidr: Cidr) -> Result<(), NetError> {
     let anew = NLM_F_CREATE | NLM_F_REPLACE;
-    let results = inside
-        .batch(vec![
-            (links::set_up(LOOPBACK), 0),
-            (links::set_no_link_local(POD_IFNAME), 0),
-            (links::set_up(index), 0),
-            (RouteNetlinkMessage::NewAddress(links::address_without_route(index, ip, cidr.prefix)), anew),
-            (RouteNetlinkMessage::NewRoute(links::route_to_neighbour(cidr.gateway(), index)), anew),
-            (RouteNetlinkMessage::NewRoute(links::route(None, cidr.gateway(), RouteProtocol::Static)), anew),
-        ])
-        .map_err(|e| ("talk to the namespace of pod", e))?;
-    for (step, result) in steps.into_iter().zip(results) {
-        ignore_missing_ipv6(result).map_err(|e| (step, e))?;
+    let address = RouteNetlinkMessage::NewAddress(links::address_without_route(index, ip, cidr.prefix));
+    let to_gateway = RouteNetlinkMessage::NewRoute(links::route_to_neighbour(cidr.gateway(), index));
+    let default_route = RouteNetlinkMessage::NewRoute(links::route(None, cidr.gateway(), RouteProtocol::Static));
+    let steps = [
+        ("set up lo in pod", (links::set_up(LOOPBACK), 0)),
+        ("keep IPv6 from eth0 in pod", (links::set_no_link_local(POD_IFNAME), 0)),
+        ("set up eth0 in pod", (links::set_up(index), 0)),
+        ("add the address of pod", (address, anew)),
+        ("add the route to the gateway of pod", (to_gateway, anew)),
+        ("add the default route of pod", (default_route, anew)),
+    ];
+    let (operations, requests): (Vec<_>, Vec<_>) = steps.into_iter().unzip();
+    let results = inside.batch(requests).map_err(|e| netlink_error("talk to the namespace of pod", uid, e))?;
+    for (operation, result) in operations.into_iter().zip(results) {
+        ignore_missing_ipv6(result).map_err(|e| netlink_error(operation, uid, e))?;
     }
     Ok(())
 }
 
 /// Ignores the error of a kernel without IPv6. There is no IPv6 address to prevent then.
 fn ignore_missing_ipv6(result: io::Result<()>) -> io::Result<()> {
-    result.or_else(|error| if is_errno(&error, Errno::EAFNOSUPPORT) { Ok(()) } else { Err(error) })
+    ignore_errno(result, Errno::EAFNOSUPPORT)
 }
 
 fn ensure_bridge(netlink: &mut Netlink, config: &NetConfig) -> Result<u32, NetError> {
     let name = &config.bridge;
     let gateway = config.pod_cidr.gateway();
-    match netlink.call(links::create_bridge(name, mac_of(gateway)), NLM_F_CREATE | NLM_F_EXCL) {
-        Err(error) if !is_errno(&error, Errno::EEXIST) => {
-            return Err(creation_error("create bridge", "bridge", name, error));
-        }
-        _ => {}
-    }
+    let created = netlink.call(links::create_bridge(name, mac_of(gateway)), NLM_F_CREATE | NLM_F_EXCL);
+    ignore_errno(created, Errno::EEXIST).map_err(|e| creation_error("create bridge", "bridge", name, e))?;
     let link = find_link(netlink, name)?.ok_or_else(|| netlink_error("find bridge", name, Errno::ENODEV.into()))?;
     if !link.is_bridge {
         return Err(netlink_error("use as a bridge the link", name, Errno::EEXIST.into()));

@@ -4,8 +4,10 @@
 use std::io;
 
 use netlink_packet_core::NLM_F_REQUEST;
+use netlink_sys::Socket;
 use netlink_sys::protocols::NETLINK_NETFILTER;
-use netlink_sys::{Socket, SocketAddr};
+
+use crate::netlink::{ANSWER_BYTES, connect_to_kernel};
 
 /// Bytes of `nlmsghdr` and `nfgenmsg`.
 const HEADERS: usize = 16 + 4;
@@ -16,15 +18,10 @@ const NLMSG_DONE: u16 = 3;
 pub(crate) const NFNL_SUBSYS_NFTABLES: u16 = 10;
 /// The flag of an attribute whose value is a list of attributes.
 pub(crate) const NESTED: u16 = 1 << 15;
-/// Size of the receive buffer. The kernel puts at most 32 KiB into one answer of a dump.
-const ANSWER_BYTES: usize = 64 << 10;
 
 /// A socket in this thread's network namespace.
 pub(crate) fn open() -> io::Result<Socket> {
-    let mut socket = Socket::new(NETLINK_NETFILTER)?;
-    socket.bind_auto()?;
-    socket.connect(&SocketAddr::new(0, 0))?;
-    Ok(socket)
+    connect_to_kernel(Socket::new(NETLINK_NETFILTER)?)
 }
 
 /// A request about IPv4.

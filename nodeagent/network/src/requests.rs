@@ -25,10 +25,8 @@ pub(super) fn find_link(netlink: &mut Netlink, name: &str) -> Result<Option<Link
 
 /// Removes a link. It is no error if the link is gone already.
 pub(super) fn delete_link(netlink: &mut Netlink, link: &Link) -> Result<(), NetError> {
-    match netlink.call(links::delete_link(link.index), 0) {
-        Err(error) if !is_errno(&error, Errno::ENODEV) => Err(netlink_error("remove link", &link.name, error)),
-        _ => Ok(()),
-    }
+    let deleted = netlink.call(links::delete_link(link.index), 0);
+    ignore_errno(deleted, Errno::ENODEV).map_err(|e| netlink_error("remove link", &link.name, e))
 }
 
 /// Removes the link of this name, if there is one.
@@ -39,6 +37,11 @@ pub(super) fn delete_link_named(netlink: &mut Netlink, name: &str) -> Result<(),
 /// Whether an error has this number.
 pub(super) fn is_errno(error: &io::Error, errno: Errno) -> bool {
     error.raw_os_error() == Some(errno as i32)
+}
+
+/// Counts the error with this number as a success.
+pub(super) fn ignore_errno(result: io::Result<()>, errno: Errno) -> io::Result<()> {
+    result.or_else(|error| if is_errno(&error, errno) { Ok(()) } else { Err(error) })
 }
 
 /// Makes the error for a link that the kernel has not created. `module` is the driver of that kind of link.

@@ -20,7 +20,9 @@ use nix::errno::Errno;
 
 use super::links::{self, Hop, Link, NodePath};
 use super::netlink::Netlink;
-use super::requests::{all_links, creation_error, delete_link, delete_link_named, find_link, is_errno, netlink_error};
+use super::requests::{
+    all_links, creation_error, delete_link, delete_link_named, find_link, ignore_errno, netlink_error,
+};
 use super::{Cidr, NetConfig, NetError};
 
 /// Bytes that the tunnel adds to a packet: 20 of IPv4, 8 of UDP, 8 of VXLAN.
@@ -236,12 +238,8 @@ pub(super) fn apply(netlink: &mut Netlink, config: &NetConfig, plan: Plan) -> Re
 }
 
 fn remove_route(netlink: &mut Netlink, cidr: Cidr, path: &NodePath) -> Result<(), NetError> {
-    match netlink.call(RouteNetlinkMessage::DelRoute(links::agent_route(cidr)), 0) {
-        Err(error) if !is_errno(&error, Errno::ESRCH) => {
-            Err(netlink_error("remove route", &format!("{cidr} by {path:?}"), error))
-        }
-        _ => Ok(()),
-    }
+    let removed = netlink.call(RouteNetlinkMessage::DelRoute(links::agent_route(cidr)), 0);
+    ignore_errno(removed, Errno::ESRCH).map_err(|e| netlink_error("remove route", &format!("{cidr} by {path:?}"), e))
 }
 
 /// Removes all routes that the agent has made.
@@ -252,8 +250,7 @@ pub(super) fn remove_all(netlink: &mut Netlink) -> Result<(), NetError> {
 /// The existing routes that the agent has made.
 fn agent_routes(netlink: &mut Netlink) -> Result<BTreeMap<Cidr, NodePath>, NetError> {
     let messages = netlink.dump(links::all_routes()).map_err(|e| netlink_error("list", "routes", e))?;
-    let route = |message| if let RouteNetlinkMessage::NewRoute(route) = message { Some(route) } else { None };
-    Ok(messages.into_iter().filter_map(route).filter_map(|route| links::parse_agent_route(&route)).collect())
+    Ok(messages.iter().filter_map(links::parse_agent_route).collect())
 }
 
 pub(super) fn tunnel_name(bridge: &str) -> String {

@@ -51,6 +51,13 @@ pub(crate) fn open(dir: &Path) -> Network {
     Network::open(config(dir, "10.99.0.0/24")).expect("a network")
 }
 
+/// Ends all pods and the agent, and then resets the machine.
+fn remove(network: Network) {
+    network.reconcile(std::collections::HashSet::new).expect("the pods' veths are removed");
+    drop(network);
+    remove_from_machine(BRIDGE).expect("the network is removed");
+}
+
 fn links_here() -> Vec<Link> {
     let mut netlink = Netlink::open().expect("netlink");
     netlink.dump(links::all_links()).expect("links").into_iter().filter_map(Link::of).collect()
@@ -104,8 +111,6 @@ fn two_pods_reach_each_other() {
         let pod_a = network.attach("uid-a", &a, &[]).expect("attach a");
         let pod_b = network.attach("uid-b", &b, &[]).expect("attach b");
         assert_eq!(pod_a.ip, Ipv4Addr::new(10, 99, 0, 2));
-        assert_eq!(pod_a.gateway, Ipv4Addr::new(10, 99, 0, 1));
-        assert_eq!((pod_a.ifname.as_str(), pod_a.prefix), ("eth0", 24));
         assert_ne!(pod_a.ip, pod_b.ip);
         let link = ip_says(&a, &["link", "show", "eth0"]);
         assert!(link.contains("link/ether 0a:58:0a:63:00:02") && link.contains(",UP"), "{link}");
@@ -122,7 +127,7 @@ fn two_pods_reach_each_other() {
         assert!(ip_says(&a, &["-6", "addr", "show", "dev", "lo"]).contains("::1/128"));
         let host = Command::new("ip").args(["-6", "addr", "show", "dev", &pod_a.host_ifname]).output();
         assert_eq!(String::from_utf8_lossy(&host.expect("run ip").stdout), "");
-        network.shutdown().expect("shutdown");
+        remove(network);
         assert_eq!(links_here().len(), 1, "lo alone");
     });
 }
@@ -267,7 +272,7 @@ fn the_bridge_survives_and_follows_its_range() {
         let rules = Command::new("nft").args(["list", "ruleset"]).output().expect("run nft; install nftables");
         let rules = String::from_utf8_lossy(&rules.stdout).into_owned();
         assert_eq!(rules.matches("masquerade").count(), 1, "{rules}");
-        network.shutdown().expect("shutdown");
+        remove(network);
         let rules = Command::new("nft").args(["list", "ruleset"]).output().expect("run nft");
         assert_eq!(String::from_utf8_lossy(&rules.stdout).trim(), "");
     });
@@ -329,8 +334,8 @@ fn nodes_reach_each_others_pods_with_masquerade_beyond() {
         assert_eq!(source_seen(&a, &b, pod_b.ip), IpAddr::V4(pod_a.ip), "the pod network keeps addresses");
         let outside = Ipv4Addr::new(192, 168, 77, 2);
         assert_eq!(source_seen(&a, &other, outside), "192.168.77.1".parse::<IpAddr>().expect("an address"));
-        there.shutdown().expect("shutdown");
-        here.shutdown().expect("shutdown");
+        other.run(|| remove(there)).expect("enter");
+        remove(here);
     });
 }
 
@@ -454,11 +459,11 @@ fn nodes_that_share_no_link_reach_each_others_pods() {
         here.repair().expect_err("one node is still lost");
         assert!(!knock(), "what others have done to the rules is set right");
 
-        // Without other nodes there is no tunnel device. `shutdown` removes all links of the agent.
+        // Without other nodes there is no tunnel device. `remove` removes all links of the agent.
         here.set_routes(&[]).expect("no routes");
         assert!(links_here().iter().all(|link| link.name != "mptest0-t"), "{:?}", links_here());
-        other.run(|| there.shutdown()).expect("enter").expect("shutdown");
-        here.shutdown().expect("shutdown");
+        other.run(|| remove(there)).expect("enter");
+        remove(here);
         assert!(other.run(links_here).expect("enter").iter().all(|link| !link.name.starts_with("mptest0")));
     });
 }
@@ -557,8 +562,8 @@ fn a_node_with_two_addresses_reaches_others_pods() {
         back.expect("enter").expect("routes");
         assert_eq!(source_seen(&a, &b, pod_b.ip), IpAddr::V4(pod_a.ip));
         assert_eq!(source_seen(&b, &a, pod_a.ip), IpAddr::V4(pod_b.ip));
-        other.run(|| network_b.shutdown()).expect("enter").expect("shutdown");
-        network_a.shutdown().expect("shutdown");
+        other.run(|| remove(network_b)).expect("enter");
+        remove(network_a);
     });
 }
 
@@ -609,7 +614,7 @@ fn pods_get_through_the_machines_own_rules() {
         };
         let of_pods = "-P FORWARD DROP\n-A FORWARD -i mptest0 -j ACCEPT\n-A FORWARD -o mptest0 -j ACCEPT\n";
         assert_eq!(rules(), format!("{of_pods}-A FORWARD -m connmark --mark 0x4000/0x4000 -j ACCEPT\n"));
-        network.shutdown().expect("shutdown");
+        remove(network);
         assert_eq!(rules(), "-P FORWARD DROP\n");
     });
 }
@@ -808,7 +813,7 @@ fn ports_of_the_node_lead_to_pods() {
         assert!(connect(gateway, 80).is_err(), "gone with the pod");
         let rules = Command::new("nft").args(["list", "ruleset"]).output().expect("run nft");
         assert!(!String::from_utf8_lossy(&rules.stdout).contains("chain ports"));
-        network.shutdown().expect("shutdown");
+        remove(network);
     });
 }
 

@@ -92,8 +92,7 @@ impl Links {
 
     /// Asks for the route to a neighbour, because that to a held address stays within the machine.
     fn with_merit(&self, netlink: &mut Netlink, link: Link) -> Link {
-        let overlaps = |other: &Link| other.subnet.base <= link.broadcast && link.subnet.base <= other.broadcast;
-        if !self.links.iter().any(|other| other.index != link.index && overlaps(other)) {
+        if !self.links.iter().any(|other| other.index != link.index && other.subnet.overlaps(link.subnet)) {
             return link;
         }
         let is_foreign = |address: &Ipv4Addr| !self.own.contains(address) && !self.held.contains_key(address);

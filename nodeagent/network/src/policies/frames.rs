@@ -8,7 +8,7 @@ use std::collections::BTreeSet;
 use std::fmt::Write as _;
 use std::net::Ipv4Addr;
 
-use super::{matches, table_name};
+use super::table_name;
 use crate::{Cidr, firewall, mac_of};
 
 /// The highest byte of all groups: the ASCII code of "m".
@@ -53,7 +53,7 @@ pub(super) fn changes(name: &str, old: Option<&Frames>, new: Option<&Frames>) ->
         _ => delete + &rules(name, new.range),
     };
     for (set, addresses) in [("no_ingress", &new.no_ingress), ("no_egress", &new.no_egress)] {
-        if let Some(groups) = matches::set(addresses.iter().copied().map(group_of)) {
+        if let Some(groups) = firewall::set_of(addresses.iter().copied().map(group_of)) {
             let _ = writeln!(out, "add element bridge {name} {set} {groups}");
         }
     }
@@ -69,7 +69,7 @@ fn rules(name: &str, range: Cidr) -> String {
     let count = range.pod_addresses().min(MAX_SENDERS);
     let elements = |value: fn(Ipv4Addr) -> String| {
         let addresses = (0..count).map(|number| range.pod_address(number));
-        let all = matches::set(addresses.map(|address| format!("{} . {}", group_of(address), value(address))));
+        let all = firewall::set_of(addresses.map(|address| format!("{} . {}", group_of(address), value(address))));
         all.map(|all| format!("elements = {all};")).unwrap_or_default()
     };
     let senders = elements(|address| address.to_string());

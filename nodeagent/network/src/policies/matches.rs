@@ -8,6 +8,8 @@ use minipod_proto::cidr::{self, IpNet};
 use minipod_proto::policies::{Member, PROTOCOLS, protocol_number};
 use minipod_proto::v1::selecting_policy::Port;
 
+use crate::firewall::set_of;
+
 /// The fields of a packet that [`element`] gives for a port.
 pub(super) const PORT_FIELDS: &str = "ip daddr . meta l4proto . th dport";
 
@@ -69,15 +71,9 @@ pub(super) fn ports(ports: &[Port]) -> Vec<String> {
 }
 
 fn ranges<T: Display>(spans: &[Span], shown: impl Fn(u32) -> T) -> Option<String> {
-    set(spans.iter().map(|&(first, last)| {
+    set_of(spans.iter().map(|&(first, last)| {
         if first == last { shown(first).to_string() } else { format!("{}-{}", shown(first), shown(last)) }
     }))
-}
-
-/// A set for nft; `None` if it would be empty, which nft refuses.
-pub(super) fn set(elements: impl IntoIterator<Item = impl ToString>) -> Option<String> {
-    let elements: Vec<String> = elements.into_iter().map(|element| element.to_string()).collect();
-    (!elements.is_empty()).then(|| format!("{{ {} }}", elements.join(", ")))
 }
 
 /// A member of a group as an element of a set.

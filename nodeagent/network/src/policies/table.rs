@@ -20,7 +20,8 @@ use sha2::{Digest as _, Sha256};
 
 use super::Isolation;
 use super::matches::{self, PORT_FIELDS};
-use crate::{Cidr, firewall};
+use crate::Cidr;
+use crate::firewall::{self, set_of};
 
 /// The prefix of the sets that have ports. The other sets have addresses.
 const PORT_SET: &str = "ports_";
@@ -139,7 +140,7 @@ impl Table {
     }
 
     fn add_policy(&mut self, direction: Direction, chain: String, pods: BTreeSet<Ipv4Addr>, lines: Vec<String>) {
-        if let Some(pods) = matches::set(pods).filter(|_| !lines.is_empty()) {
+        if let Some(pods) = set_of(pods).filter(|_| !lines.is_empty()) {
             self.bases[direction as usize].jumps.push(format!("ip {} {pods} jump {chain}", direction.own()));
             self.chains.insert(chain, lines);
         }
@@ -211,7 +212,7 @@ impl Table {
                 continue;
             }
             for (verb, changed) in [("delete", before.difference(members)), ("add", members.difference(&before))] {
-                if let Some(elements) = matches::set(changed.copied().map(matches::element)) {
+                if let Some(elements) = set_of(changed.copied().map(matches::element)) {
                     let _ = writeln!(out, "{verb} element ip {name} {set} {elements}");
                 }
             }
@@ -221,10 +222,10 @@ impl Table {
 
 impl Base {
     fn rules(&self, direction: Direction, bridge: &str) -> Vec<String> {
-        let Some(isolated) = matches::set(&self.isolated) else { return Vec::new() };
+        let Some(isolated) = set_of(&self.isolated) else { return Vec::new() };
         let mut rules = vec!["ct state established,related accept".to_owned()];
         // As in Kubernetes, a pod always reaches itself, also through a Service.
-        let pairs = matches::set(self.isolated.iter().map(|address| format!("{address} . {address}")));
+        let pairs = set_of(self.isolated.iter().map(|address| format!("{address} . {address}")));
         rules.extend(pairs.map(|pairs| format!("iifname \"{bridge}\" ip saddr . ip daddr {pairs} accept")));
         rules.extend(self.jumps.iter().cloned());
         rules.push(format!("ip {} {isolated} drop", direction.own()));
@@ -244,7 +245,7 @@ fn own_ports(rule: &Rule, pods: &[Selected]) -> Option<String> {
     for pod in pods {
         members.extend(pod.ports.iter().filter_map(|port| port.wanted_by(&rule.ports, pod.address)).map(Member::pack));
     }
-    Some(format!("{PORT_FIELDS} {}", matches::set(members.into_iter().map(matches::element))?))
+    Some(format!("{PORT_FIELDS} {}", set_of(members.into_iter().map(matches::element))?))
 }
 
 /// `None` if no IPv4 connection meets the permit.

@@ -10,14 +10,12 @@ use netlink_packet_sock_diag::SockDiagMessage;
 use netlink_packet_sock_diag::constants::{AF_INET6, IPPROTO_TCP, IPPROTO_UDP};
 use netlink_packet_sock_diag::inet::nlas::Nla;
 use netlink_packet_sock_diag::inet::{ExtensionFlags, InetRequest, SocketId, StateFlags};
+use netlink_sys::Socket;
 use netlink_sys::protocols::NETLINK_SOCK_DIAG;
-use netlink_sys::{Socket, SocketAddr};
 
 use super::socket_tables::{Bound, TCP_LISTENS, UDP_LISTENS, parse_sctp, parse_socket};
 use crate::Protocol;
-
-/// Size of the receive buffer. The kernel puts at most 32 KiB into one answer of a dump.
-const ANSWER_BYTES: usize = 64 << 10;
+use crate::netlink::{ANSWER_BYTES, connect_to_kernel};
 
 /// A port on which a program listens.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -75,9 +73,7 @@ fn only_ipv6(protocol: Protocol) -> io::Result<BTreeSet<u32>> {
     message.finalize();
     let mut bytes = vec![0; message.buffer_len()];
     message.serialize(&mut bytes);
-    let mut socket = Socket::new(NETLINK_SOCK_DIAG)?;
-    socket.bind_auto()?;
-    socket.connect(&SocketAddr::new(0, 0))?;
+    let socket = connect_to_kernel(Socket::new(NETLINK_SOCK_DIAG)?)?;
     socket.send(&bytes, 0)?;
     let mut inodes = BTreeSet::new();
     loop {

@@ -90,11 +90,8 @@ impl Gate {
     }
 
     fn rules(&self) -> String {
-        if self.clients.is_empty() {
-            return "drop".to_owned();
-        }
-        let ranges: Vec<String> = self.clients.iter().map(Cidr::to_string).collect();
-        format!("ip saddr {{ {} }} goto {}; drop", ranges.join(", "), self.next)
+        let Some(ranges) = firewall::set_of(self.clients.iter()) else { return "drop".to_owned() };
+        format!("ip saddr {ranges} goto {}; drop", self.next)
     }
 
     /// The name is a digest, so a gate never changes, and frontends with equal gates share one.

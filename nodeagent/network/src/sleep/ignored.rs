@@ -9,6 +9,7 @@ use std::net::{Ipv4Addr, SocketAddrV4};
 use std::ops::RangeInclusive;
 
 use super::probes::{PROBE_MARK, PROBE_MASK};
+use crate::firewall::set_of;
 
 /// The packets that are no use of one pod.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -109,12 +110,6 @@ impl NoUse {
         conditions.extend(set_of(clients).map(|it| format!("ip saddr != @gateways ip saddr {it}")));
         conditions
     }
-}
-
-/// `None` without elements, because nft has no empty set in a rule.
-fn set_of(elements: impl IntoIterator<Item: ToString>) -> Option<String> {
-    let elements: Vec<String> = elements.into_iter().map(|it| it.to_string()).collect();
-    (!elements.is_empty()).then(|| format!("{{ {} }}", elements.join(", ")))
 }
 
 #[cfg(test)]

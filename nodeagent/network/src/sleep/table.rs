@@ -96,9 +96,8 @@ impl SleepRules {
         ];
         for (set, old, new) in sets {
             for (verb, addresses) in [("delete", old.difference(new)), ("add", new.difference(old))] {
-                let elements: Vec<String> = addresses.map(Ipv4Addr::to_string).collect();
-                if !elements.is_empty() {
-                    let _ = writeln!(commands, "{verb} element ip {} {set} {{ {} }}", self.name, elements.join(", "));
+                if let Some(elements) = firewall::set_of(addresses) {
+                    let _ = writeln!(commands, "{verb} element ip {} {set} {elements}", self.name);
                 }
             }
         }
