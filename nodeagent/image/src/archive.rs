@@ -10,9 +10,8 @@ use std::io::{BufReader, Read, Seek, SeekFrom};
 use std::path::{Path, PathBuf};
 
 use serde::Deserialize;
-use sha2::{Digest as _, Sha256};
 
-use super::error::io_error;
+use super::error::{io_error, too_big};
 use super::record::architecture;
 use super::store::Limits;
 use super::tarball::{Tar, from_io};
@@ -22,7 +21,7 @@ use super::{Digest, ImageConfig, ImageError, LoadKind, LoadOptions, Reference};
 /// root file system may exceed it, but is unpacked as one layer and needs no positions.
 const MAX_INDEXED: usize = 20_000;
 /// Maximum depth of indexes that point to other indexes.
-const MAX_INDEX_DEPTH: usize = 3;
+pub(super) const MAX_INDEX_DEPTH: usize = 3;
 /// Maximum number of images in one archive.
 const MAX_IMAGES: usize = 64;
 const DEFAULT_PATH: &str = "PATH=/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin";
@@ -77,8 +76,7 @@ impl Archive {
         while let Some(entry) = tar.next()? {
             entries += 1;
             if entries > limits.entries {
-                let detail = "the archive".to_owned();
-                return Err(ImageError::TooBig { limit: limits.entries, unit: "entries", detail });
+                return Err(too_big(limits.entries, "entries", "the archive"));
             }
             let Ok(name) = std::str::from_utf8(&entry.path) else { continue };
             let name = name.strip_prefix("./").unwrap_or(name);
@@ -133,7 +131,7 @@ impl Archive {
         let mut bytes = Vec::new();
         self.read(name)?.take(limit + 1).read_to_end(&mut bytes).map_err(from_io)?;
         if bytes.len() as u64 > limit {
-            return Err(ImageError::TooBig { limit, unit: "bytes", detail: name.to_owned() });
+            return Err(too_big(limit, "bytes", name));
         }
         Ok(bytes)
     }
@@ -141,7 +139,7 @@ impl Archive {
     /// Reads a small blob of an oci-layout and compares it with its digest.
     fn blob(&self, digest: &Digest, limits: &Limits) -> Result<Vec<u8>, ImageError> {
         let bytes = self.read_small(&blob_name(digest), limits)?;
-        let actual = Digest::from_hash(&Sha256::digest(&bytes));
+        let actual = Digest::of(&bytes);
         if actual == *digest { Ok(bytes) } else { Err(mismatch("blob", digest, &actual)) }
     }
 }
@@ -207,8 +205,7 @@ pub(super) fn plan(archive: &Archive, options: &LoadOptions, limits: &Limits) ->
     }
     for image in &images {
         if image.layers.len() > limits.layers {
-            let detail = image.names.join(", ");
-            return Err(ImageError::TooBig { limit: limits.layers as u64, unit: "layers", detail });
+            return Err(too_big(limits.layers as u64, "layers", image.names.join(", ")));
         }
     }
     Ok(images)
@@ -216,14 +213,9 @@ pub(super) fn plan(archive: &Archive, options: &LoadOptions, limits: &Limits) ->
 
 fn normalised_name(name: &str) -> Result<String, ImageError> {
     let reference = Reference::parse(name)?;
-    let pinned = || ImageError::BadReference {
-        reference: name.to_owned(),
-        reason: "an image is named by a tag, not by a digest",
-    };
-    if reference.digest.is_some() {
-        return Err(pinned());
-    }
-    reference.name().ok_or_else(pinned)
+    let reason = "an image is named by a tag, not by a digest";
+    let tagged = reference.name().filter(|_| reference.digest.is_none());
+    tagged.ok_or_else(|| ImageError::BadReference { reference: name.to_owned(), reason })
 }
 
 fn rootfs(archive: &Archive, options: &LoadOptions) -> Result<PlannedImage, ImageError> {
@@ -358,8 +350,7 @@ fn parse_json<'a, T: Deserialize<'a>>(label: &str, bytes: &'a [u8]) -> Result<T,
 fn oci_layout(archive: &Archive, limits: &Limits) -> Result<Vec<PlannedImage>, ImageError> {
     let index: Index = parse_json("index.json", &archive.read_small("index.json", limits)?)?;
     if index.manifests.len() > MAX_IMAGES {
-        let detail = "index.json".to_owned();
-        return Err(ImageError::TooBig { limit: MAX_IMAGES as u64, unit: "images", detail });
+        return Err(too_big(MAX_IMAGES as u64, "images", "index.json"));
     }
     let mut images: Vec<PlannedImage> = Vec::new();
     for entry in &index.manifests {
@@ -391,17 +382,13 @@ fn is_better_variant(one: &Descriptor, other: &Descriptor) -> bool {
     is_better && other.has_platform() && name(one).is_some_and(|names| Some(names) == name(other))
 }
 
-fn is_for_this_machine(platform: &Platform) -> bool {
-    platform.os == "linux" && platform.architecture == architecture()
-}
-
 /// How well an entry of an index fits this machine; the lowest value fits best. The value is a rank, and the name of
 /// the CPU variant to break ties. `None`: the entry is for other machines.
 fn platform_rank(entry: &Descriptor) -> Option<(u8, &str)> {
     match &entry.platform {
         // The entry names no platform. Only the image's config will show whether the image fits.
         None => Some((1, "")),
-        Some(platform) if !is_for_this_machine(platform) => None,
+        Some(platform) if platform.os != "linux" || platform.architecture != architecture() => None,
         Some(platform) => Some(match platform.variant.as_str() {
             // The baseline variants: every amd64 processor runs `v1`, and every arm64 processor runs `v8`.
             "" | "v1" | "v8" => (0, ""),
@@ -438,11 +425,6 @@ pub(super) fn parse_manifest(label: &str, media_type: &str, bytes: &[u8]) -> Res
     }
     let Manifest { config, layers } = parse_json(label, bytes)?;
     Ok(ManifestContent::Image { config, layers })
-}
-
-/// The diff ids in an image's config, the lowest layer first. For `requires_native_arch` see [`parse_config`].
-pub(super) fn diff_ids(bytes: &[u8], digest: &Digest, requires_native_arch: bool) -> Result<Vec<Digest>, ImageError> {
-    parse_config(bytes, digest, requires_native_arch).map(|config| config.diff_ids)
 }
 
 fn oci_image(archive: &Archive, entry: &Descriptor, limits: &Limits, depth: usize) -> Result<PlannedImage, ImageError> {
@@ -483,11 +465,12 @@ fn oci_image(archive: &Archive, entry: &Descriptor, limits: &Limits, depth: usiz
 }
 
 /// The parts of an image's config that minipod uses.
-struct Config {
+pub(super) struct Config {
     config: ImageConfig,
     /// Empty if the image is for this machine's architecture.
     foreign_architecture: String,
-    diff_ids: Vec<Digest>,
+    /// The lowest layer comes first.
+    pub(super) diff_ids: Vec<Digest>,
 }
 
 /// Reads an image's config.
@@ -497,7 +480,7 @@ struct Config {
 ///
 /// Otherwise any architecture is accepted: some builders write the architecture of their own machine, and the kernel
 /// may be able to run foreign programs (binfmt_misc).
-fn parse_config(bytes: &[u8], digest: &Digest, requires_native_arch: bool) -> Result<Config, ImageError> {
+pub(super) fn parse_config(bytes: &[u8], digest: &Digest, requires_native_arch: bool) -> Result<Config, ImageError> {
     let file: ConfigFile = parse_json(&format!("config {digest}"), bytes)?;
     let (os, image_arch) = (if file.os.is_empty() { "linux" } else { &file.os }, &file.architecture);
     let is_foreign = !image_arch.is_empty() && image_arch != architecture();
@@ -532,7 +515,7 @@ fn docker_archive(archive: &Archive, limits: &Limits) -> Result<Vec<PlannedImage
 
 fn docker_image(archive: &Archive, image: DockerImage, limits: &Limits) -> Result<PlannedImage, ImageError> {
     let bytes = archive.read_small(&image.config, limits)?;
-    let id = Digest::from_hash(&Sha256::digest(&bytes));
+    let id = Digest::of(&bytes);
     let Config { config, foreign_architecture, diff_ids } = parse_config(&bytes, &id, false)?;
     if diff_ids.len() != image.layers.len() {
         let (layers, ids) = (image.layers.len(), diff_ids.len());

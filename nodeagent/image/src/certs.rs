@@ -8,6 +8,7 @@
 use std::io;
 use std::path::{Path, PathBuf};
 
+use minipod_fs::{FileError, file_error};
 use rustls::RootCertStore;
 use rustls::pki_types::pem::PemObject as _;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
@@ -26,14 +27,8 @@ pub struct Certs {
 #[derive(Debug, thiserror::Error)]
 pub enum CertsError {
     /// A file or directory cannot be read.
-    #[error("read {}", path.display())]
-    Read {
-        /// The file or directory.
-        path: PathBuf,
-        /// The error of the operating system.
-        #[source]
-        source: io::Error,
-    },
+    #[error(transparent)]
+    Read(#[from] FileError),
     /// A file does not have the content that its name promises.
     #[error("{}: want {wanted} as PEM", path.display())]
     Pem {
@@ -64,20 +59,16 @@ pub fn read(dir: &Path, host: &str) -> Result<Option<Certs>, CertsError> {
         return Ok(None);
     }
     let dir = dir.join(host);
-    let failed = |path: &Path| {
-        let path = path.to_owned();
-        move |source| CertsError::Read { path, source }
-    };
     let entries = match std::fs::read_dir(&dir) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
-        entries => entries.map_err(failed(&dir))?,
+        entries => entries.map_err(file_error("read", &dir))?,
     };
     let paths = entries.map(|entry| entry.map(|entry| entry.path())).collect::<io::Result<Vec<_>>>();
-    let mut paths = paths.map_err(failed(&dir))?;
+    let mut paths = paths.map_err(file_error("read", &dir))?;
     paths.sort();
     let mut certs = Certs { trusted: Vec::new(), identity: None };
     for path in paths {
-        let content = |path: &Path| std::fs::read(path).map_err(failed(path));
+        let content = |path: &Path| std::fs::read(path).map_err(file_error("read", path));
         match path.extension().and_then(|ending| ending.to_str()) {
             Some("crt") => {
                 let found = certificates(&content(&path)?).filter(|found| found.iter().all(is_usable));

@@ -101,6 +101,11 @@ pub enum ImageError {
     Locked(PathBuf),
 }
 
+/// Makes an [`ImageError::TooBig`].
+pub(super) fn too_big(limit: u64, unit: &'static str, detail: impl Into<String>) -> ImageError {
+    ImageError::TooBig { limit, unit, detail: detail.into() }
+}
+
 /// Makes an [`ImageError::Io`] from the error of a file operation.
 pub(super) fn io_error(operation: &'static str, path: &Path) -> impl FnOnce(io::Error) -> ImageError + use<> {
     let error = file_error(operation, path);

@@ -14,8 +14,8 @@ use std::path::{Path, PathBuf};
 
 use sha2::{Digest as _, Sha256};
 
-use super::error::io_error;
-use super::tree::{Attributes, Dir};
+use super::error::{io_error, too_big};
+use super::tree::{Attributes, Dir, is_blocked, parent_and_name};
 use super::{Digest, ImageError};
 
 /// The file with the list. Each path ends with a NUL byte.
@@ -59,8 +59,7 @@ pub(super) fn corrected_dirs(layers: &[PathBuf], max_bytes: usize) -> Result<Opt
     implied.push(read(lowest)?);
     let path_bytes: usize = implied.iter().flatten().map(|path| size_of::<Vec<u8>>() + path.len()).sum();
     if path_bytes > max_bytes {
-        let detail = "directories that layers imply".to_owned();
-        return Err(ImageError::TooBig { limit: max_bytes as u64, unit: "bytes of paths", detail });
+        return Err(too_big(max_bytes as u64, "bytes of paths", "directories that layers imply"));
     }
     let failed = |path: &Path| io_error("look at the directories of", path);
     let tops =
@@ -80,7 +79,7 @@ impl LayerStack {
         for path in self.implied.iter().flatten() {
             let mut next = Some(path.as_slice());
             while let Some(path) = next.filter(|path| paths.insert(path)) {
-                next = Some(parent(path));
+                next = Some(parent_and_name(path).0);
             }
         }
         // For each directory: the indexes of the layers that have it, and the index of the layer with the right
@@ -89,11 +88,8 @@ impl LayerStack {
         let mut wrong_dirs: Vec<&[u8]> = Vec::new();
         let all: Vec<usize> = (0..self.layers.len()).collect();
         for path in paths {
-            let parent_layers = if path.is_empty() {
-                Some(&all)
-            } else {
-                seen.get(parent(path)).map(|(layers_with_dir, _)| layers_with_dir)
-            };
+            let (parent, _) = parent_and_name(path);
+            let parent_layers = if path.is_empty() { Some(&all) } else { seen.get(parent).map(|(layers, _)| layers) };
             let layers_with_dir = self.layers_with(parent_layers.map_or(&[], Vec::as_slice), path)?;
             let Some(visible_layer) = layers_with_dir.first().copied() else { continue };
             let defining_layer = layers_with_dir
@@ -113,7 +109,7 @@ impl LayerStack {
             let mut next = Some(path);
             while let Some(path) = next.filter(|path| !corrected.contains_key(*path)) {
                 corrected.insert(path.to_vec(), self.attributes(seen[path].1, path)?);
-                next = (!path.is_empty()).then(|| parent(path));
+                next = (!path.is_empty()).then(|| parent_and_name(path).0);
             }
         }
         Ok((!corrected.is_empty()).then_some(CorrectedDirs(corrected)))
@@ -132,7 +128,7 @@ impl LayerStack {
                     }
                 }
                 Err(error) if error.kind() == std::io::ErrorKind::NotFound => {}
-                Err(error) if is_not_a_dir(&error) => break,
+                Err(error) if is_blocked(&error) => break,
                 Err(error) => return Err(error),
             }
         }
@@ -142,15 +138,6 @@ impl LayerStack {
     fn attributes(&self, layer: usize, path: &[u8]) -> std::io::Result<Attributes> {
         self.layers[layer].open(path)?.attributes()
     }
-}
-
-fn is_not_a_dir(error: &std::io::Error) -> bool {
-    use nix::errno::Errno;
-    error.raw_os_error().is_some_and(|code| [Errno::ENOTDIR as i32, Errno::ELOOP as i32].contains(&code))
-}
-
-fn parent(path: &[u8]) -> &[u8] {
-    path.iter().rposition(|byte| *byte == b'/').map_or(&[], |slash| &path[..slash])
 }
 
 impl CorrectedDirs {
@@ -166,11 +153,8 @@ impl CorrectedDirs {
         let mut hash = Sha256::new();
         hash.update(b"directories of minipod");
         for (path, attributes) in &self.0 {
-            let dir = if path.is_empty() {
-                top.open(path)?
-            } else {
-                top.open(parent(path))?.make_dir(path.rsplit(|byte| *byte == b'/').next().unwrap_or(path))?
-            };
+            let (parent, name) = parent_and_name(path);
+            let dir = if path.is_empty() { top.open(path)? } else { top.open(parent)?.make_dir(name)? };
             dir.set_meta(&attributes.meta())?;
             for part in [path.as_slice(), attributes.as_text().as_bytes()] {
                 hash.update((part.len() as u64).to_be_bytes());

@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 pub(super) use minipod_component_base::version::architecture;
 use serde::{Deserialize, Serialize};
+use sha2::{Digest as _, Sha256};
 
 use super::access::Access;
 use super::{RecentSet, Reference};
@@ -22,6 +23,11 @@ impl Digest {
         let hex = text.strip_prefix(Self::PREFIX)?;
         let good = hex.len() == 64 && hex.bytes().all(|b| b.is_ascii_digit() || (b'a'..=b'f').contains(&b));
         good.then(|| Self(text.to_owned()))
+    }
+
+    /// The digest of this content.
+    pub(super) fn of(content: &[u8]) -> Self {
+        Self::from_hash(&Sha256::digest(content))
     }
 
     /// The digest for the 32 bytes of a finished sha256 hash.

@@ -20,14 +20,13 @@ use std::path::{Path, PathBuf};
 
 use nix::fcntl::OFlag;
 use serde_json::{Value, json};
-use sha2::{Digest as _, Sha256};
 use tar::{Builder, EntryType, Header};
 
 use super::archive::blob_name;
 use super::error::io_error;
 use super::record::architecture;
-use super::tree::{is_image_xattr, join};
-use super::unpack::{OPAQUE, WHITEOUT};
+use super::tree::{is_image_xattr, join, parent_and_name};
+use super::unpack::{Hashing, OPAQUE, WHITEOUT};
 use super::{Digest, ImageError, ImageRecord, Reference};
 
 const BLOCK: usize = 512;
@@ -75,7 +74,7 @@ pub(super) fn save(images: &[ImageToSave<'_>], out: &mut impl Write) -> Result<(
             let (digest, bytes) = match measured.get(layer.as_path()) {
                 Some(known) => known.clone(),
                 None => {
-                    let mut all = HashingWriter::new(io::sink());
+                    let mut all = Hashing::new(io::sink());
                     write_layer(layer, &mut all)?;
                     measured.entry(layer.as_path()).or_insert(all.finish()).clone()
                 }
@@ -128,7 +127,7 @@ type Blobs<'a> = BTreeMap<Digest, (u64, Blob<'a>)>;
 /// Adds a small blob. Returns its digest and size.
 fn add_blob(blobs: &mut Blobs<'_>, value: &Value) -> (Digest, u64) {
     let text = value.to_string().into_bytes();
-    let (digest, bytes) = (Digest::from_hash(&Sha256::digest(&text)), text.len() as u64);
+    let (digest, bytes) = (Digest::of(&text), text.len() as u64);
     blobs.insert(digest.clone(), (bytes, Blob::Text(text)));
     (digest, bytes)
 }
@@ -185,7 +184,7 @@ fn write_file(
     match blob {
         Blob::Text(text) => out.write_all(text).map_err(ImageError::Archive)?,
         Blob::Layer(layer) => {
-            let mut measured = HashingWriter::new(&mut *out);
+            let mut measured = Hashing::new(&mut *out);
             write_layer(layer, &mut measured)?;
             if digest != Some(&measured.finish().0) {
                 return Err(ImageError::Malformed(format!("layer {} has changed while it was saved", layer.display())));
@@ -203,36 +202,6 @@ fn new_header(kind: EntryType, mode: u32, bytes: u64) -> Header {
     header.set_size(bytes);
     header.set_mtime(0);
     header
-}
-
-/// A writer that counts and hashes the bytes.
-struct HashingWriter<W> {
-    inner: W,
-    hash: Sha256,
-    bytes: u64,
-}
-
-impl<W> HashingWriter<W> {
-    fn new(inner: W) -> Self {
-        Self { inner, hash: Sha256::new(), bytes: 0 }
-    }
-
-    fn finish(self) -> (Digest, u64) {
-        (Digest::from_hash(&self.hash.finalize()), self.bytes)
-    }
-}
-
-impl<W: Write> Write for HashingWriter<W> {
-    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
-        let written = self.inner.write(bytes)?;
-        self.hash.update(&bytes[..written]);
-        self.bytes += written as u64;
-        Ok(written)
-    }
-
-    fn flush(&mut self) -> io::Result<()> {
-        self.inner.flush()
-    }
 }
 
 // ------------------------------------------------------------------------------------------------------- one layer
@@ -277,16 +246,13 @@ impl<W: Write> Layer<'_, W> {
         }
         if kind.is_char_device() {
             // A whiteout of overlayfs. Unpacked layers contain no other devices.
-            let (parent, last) = name
-                .iter()
-                .rposition(|byte| *byte == b'/')
-                .map_or((&[][..], name), |index| (&name[..index], &name[index + 1..]));
+            let (parent, last) = parent_and_name(name);
             return self.write_marker(&join(parent, &[WHITEOUT, last].concat()));
         }
         if kind.is_socket() || kind.is_block_device() {
             return Ok(());
         }
-        if !kind.is_dir() && meta.nlink() > 1 {
+        if meta.nlink() > 1 {
             if let Some(first) = self.links.get(&(meta.dev(), meta.ino())).cloned() {
                 return self.write(EntryType::Link, name, meta, (&first, &[]), (io::empty(), 0));
             }

@@ -12,6 +12,7 @@ use std::io::{self, ErrorKind, Read, Seek, SeekFrom};
 use tar::{EntryType, Header};
 
 use super::ImageError;
+use super::error::too_big;
 
 const BLOCK: usize = 512;
 const XATTR: &[u8] = b"SCHILY.xattr.";
@@ -134,7 +135,8 @@ impl<R: Read> Tar<R> {
         self.position = self.position.saturating_add(rest);
         (self.content_left, self.padding) = (0, 0);
         let mut block = [0; BLOCK];
-        match read_full(&mut self.inner, &mut block).map_err(from_io)? {
+        let read_bytes = io::copy(&mut self.inner.by_ref().take(BLOCK as u64), &mut &mut block[..]).map_err(from_io)?;
+        match read_bytes as usize {
             0 => return Ok(None),
             BLOCK => {}
             _ => return Err(cut_short()),
@@ -163,10 +165,8 @@ impl<R: Read> Tar<R> {
     /// Starts to read an extended header, and subtracts its size from `header_budget`. All extended headers of an entry
     /// share one limit, because their content stays in memory until the entry comes.
     fn begin_extended_header(&mut self, size: u64, header_budget: &mut u64) -> Result<(), ImageError> {
-        *header_budget = header_budget.checked_sub(size.saturating_add(BLOCK as u64)).ok_or_else(|| {
-            let detail = "the headers of an entry".to_owned();
-            ImageError::TooBig { limit: self.max_header, unit: "header bytes", detail }
-        })?;
+        let left = header_budget.checked_sub(size.saturating_add(BLOCK as u64));
+        *header_budget = left.ok_or_else(|| too_big(self.max_header, "header bytes", "the headers of an entry"))?;
         self.begin_content(size)
     }
 
@@ -300,19 +300,6 @@ fn checksum(block: &[u8; BLOCK]) -> u32 {
 fn until_nul(mut text: Vec<u8>) -> Vec<u8> {
     text.truncate(text.iter().position(|b| *b == 0).unwrap_or(text.len()));
     text
-}
-
-fn read_full(reader: &mut impl Read, buffer: &mut [u8]) -> io::Result<usize> {
-    let mut filled = 0;
-    while filled < buffer.len() {
-        match reader.read(&mut buffer[filled..]) {
-            Ok(0) => break,
-            Ok(n) => filled += n,
-            Err(error) if error.kind() == ErrorKind::Interrupted => {}
-            Err(error) => return Err(error),
-        }
-    }
-    Ok(filled)
 }
 
 fn skip_reading<R: Read>(reader: &mut R, bytes: u64) -> io::Result<()> {

@@ -75,6 +75,11 @@ pub(super) fn join(parent: &[u8], name: &[u8]) -> Vec<u8> {
     if parent.is_empty() { name.to_vec() } else { [parent, b"/", name].concat() }
 }
 
+/// Splits a path into its parent directory, which is empty for the top, and its last name.
+pub(super) fn parent_and_name(path: &[u8]) -> (&[u8], &[u8]) {
+    path.iter().rposition(|byte| *byte == b'/').map_or((&[][..], path), |slash| (&path[..slash], &path[slash + 1..]))
+}
+
 /// An open directory of the tree.
 #[derive(Debug)]
 pub(super) struct Dir(OwnedFd);
@@ -304,6 +309,11 @@ impl Dir {
         }
         Ok(utimensat(&self.0, name, &meta.mtime, &meta.mtime, UtimensatFlags::NoFollowSymlink)?)
     }
+}
+
+/// Whether an error says that a path leads through a symlink, or through something else that is not a directory.
+pub(super) fn is_blocked(error: &io::Error) -> bool {
+    error.raw_os_error().is_some_and(|code| code == Errno::ELOOP as i32 || code == Errno::ENOTDIR as i32)
 }
 
 /// Whether a path leads to nothing, or through something that is not a directory.

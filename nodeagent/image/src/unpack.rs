@@ -16,14 +16,13 @@ use std::os::unix::ffi::OsStrExt;
 use std::path::Path;
 
 use flate2::bufread::MultiGzDecoder;
-use nix::errno::Errno;
 use nix::sys::time::TimeSpec;
 use sha2::{Digest as _, Sha256};
 
-use super::error::io_error;
+use super::error::{io_error, too_big};
 use super::store::Limits;
 use super::tarball::{Entry, Tar, from_io};
-use super::tree::{Dir, EntryKind, Meta, is_image_xattr, join, set_file_meta};
+use super::tree::{Dir, EntryKind, Meta, is_blocked, is_image_xattr, join, parent_and_name, set_file_meta};
 use super::{Digest, ImageError, zstd};
 
 const GZIP: [u8; 2] = [0x1f, 0x8b];
@@ -55,8 +54,7 @@ impl<'a> Budget<'a> {
     fn entries(&mut self, layer: &str, more: u64) -> Result<(), ImageError> {
         self.entries += more;
         let limit = self.limits.entries;
-        let detail = || format!("layer {layer}");
-        if self.entries > limit { Err(ImageError::TooBig { limit, unit: "entries", detail: detail() }) } else { Ok(()) }
+        if self.entries > limit { Err(too_big(limit, "entries", format!("layer {layer}"))) } else { Ok(()) }
     }
 }
 
@@ -107,32 +105,49 @@ pub(super) fn unpack(
 
 // ------------------------------------------------------------------------------------------------------- the stream
 
-/// A reader that counts and hashes the bytes.
-#[derive(Debug)]
-struct HashingReader<R> {
-    inner: R,
+/// A reader or a writer that counts and hashes the bytes.
+pub(super) struct Hashing<T> {
+    inner: T,
     hash: Sha256,
     bytes: u64,
 }
 
-impl<R: Read> Read for HashingReader<R> {
+impl<T> Hashing<T> {
+    pub(super) fn new(inner: T) -> Self {
+        Self { inner, hash: Sha256::new(), bytes: 0 }
+    }
+
+    fn add(&mut self, bytes: &[u8]) {
+        self.hash.update(bytes);
+        self.bytes += bytes.len() as u64;
+    }
+
+    /// The digest and the number of the bytes.
+    pub(super) fn finish(self) -> (Digest, u64) {
+        (Digest::from_hash(&self.hash.finalize()), self.bytes)
+    }
+}
+
+impl<R: Read> Read for Hashing<R> {
     fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
-        let count = self.inner.read(buffer)?;
-        self.hash.update(&buffer[..count]);
-        self.bytes += count as u64;
-        Ok(count)
+        self.inner.read(buffer).inspect(|count| self.add(&buffer[..*count]))
+    }
+}
+
+impl<W: io::Write> io::Write for Hashing<W> {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        self.inner.write(bytes).inspect(|count| self.add(&bytes[..*count]))
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        self.inner.flush()
     }
 }
 
 enum Compression<R> {
-    Plain(BufReader<HashingReader<R>>),
-    Gzip(Box<MultiGzDecoder<BufReader<HashingReader<R>>>>, Sha256),
-    Zstd(Box<zstd::Decoder<BufReader<HashingReader<R>>>>, Sha256),
-}
-
-/// Whether content begins like gzip or zstd.
-fn is_compressed_start(head: &[u8]) -> bool {
-    head.starts_with(&GZIP) || zstd::is_begin(head)
+    Plain(BufReader<Hashing<R>>),
+    Gzip(Box<MultiGzDecoder<BufReader<Hashing<R>>>>, Sha256),
+    Zstd(Box<zstd::Decoder<BufReader<Hashing<R>>>>, Sha256),
 }
 
 /// The tar stream of a layer: decompressed, limited and hashed.
@@ -143,8 +158,7 @@ struct Stream<'b, 'l, R> {
 
 impl<'b, 'l, R: Read> Stream<'b, 'l, R> {
     fn open(blob: R, budget: &'b mut Budget<'l>) -> Result<Self, ImageError> {
-        let hashed = HashingReader { inner: blob, hash: Sha256::new(), bytes: 0 };
-        let mut reader = BufReader::with_capacity(READ_BUFFER_BYTES, hashed);
+        let mut reader = BufReader::with_capacity(READ_BUFFER_BYTES, Hashing::new(blob));
         let head = reader.fill_buf().map_err(from_io)?;
         let coding = if head.starts_with(&GZIP) {
             Compression::Gzip(Box::new(MultiGzDecoder::new(reader)), Sha256::new())
@@ -162,18 +176,17 @@ impl<'b, 'l, R: Read> Stream<'b, 'l, R> {
         io::copy(&mut self, &mut io::sink()).map_err(from_io)?;
         let (mut rest, diff) = match self.coding {
             Compression::Plain(reader) => {
-                let HashingReader { hash, bytes, .. } = reader.into_inner();
+                let (digest, bytes) = reader.into_inner().finish();
                 self.budget.packed_bytes += bytes;
-                let digest = Digest::from_hash(&hash.finalize());
                 return Ok((digest.clone(), digest));
             }
             Compression::Gzip(decoder, diff) => (decoder.into_inner(), diff),
             Compression::Zstd(decoder, diff) => (decoder.into_inner(), diff),
         };
         io::copy(&mut rest, &mut io::sink()).map_err(from_io)?;
-        let HashingReader { hash, bytes, .. } = rest.into_inner();
+        let (blob, bytes) = rest.into_inner().finish();
         self.budget.packed_bytes += bytes;
-        Ok((Digest::from_hash(&hash.finalize()), Digest::from_hash(&diff.finalize())))
+        Ok((blob, Digest::from_hash(&diff.finalize())))
     }
 
     /// Counts decompressed bytes against the limits. The sizes in the headers of a decompression bomb can lie.
@@ -181,8 +194,7 @@ impl<'b, 'l, R: Read> Stream<'b, 'l, R> {
         self.budget.bytes += count as u64;
         let Budget { limits, bytes, packed_bytes, .. } = *self.budget;
         if bytes > limits.unpacked_bytes {
-            let detail = "the layers, unpacked".to_owned();
-            return Err(ImageError::TooBig { limit: limits.unpacked_bytes, unit: "bytes", detail });
+            return Err(too_big(limits.unpacked_bytes, "bytes", "the layers, unpacked"));
         }
         let packed = packed_bytes
             + match &self.coding {
@@ -192,7 +204,7 @@ impl<'b, 'l, R: Read> Stream<'b, 'l, R> {
             };
         if bytes > limits.ratio_free_bytes.saturating_add(packed.saturating_mul(limits.ratio)) {
             let detail = format!("{packed} bytes became more than {bytes} bytes");
-            return Err(ImageError::TooBig { limit: limits.ratio, unit: "bytes per compressed byte", detail });
+            return Err(too_big(limits.ratio, "bytes per compressed byte", detail));
         }
         Ok(())
     }
@@ -293,7 +305,7 @@ impl Writer<'_> {
         for _ in 0..count {
             self.reserve_memory(size_of::<Vec<u8>>() + path.len())?;
             self.implied.insert(path.to_vec());
-            path = path.iter().rposition(|byte| *byte == b'/').map_or(&[], |slash| &path[..slash]);
+            path = parent_and_name(path).0;
         }
         Ok(())
     }
@@ -441,11 +453,6 @@ impl Writer<'_> {
     }
 }
 
-/// Whether an error says that a path leads through a symlink, or through something else that is not a directory.
-fn is_blocked(error: &io::Error) -> bool {
-    error.raw_os_error().is_some_and(|code| code == Errno::ELOOP as i32 || code == Errno::ENOTDIR as i32)
-}
-
 /// Decompresses a whole file, with the limits of a layer.
 pub(super) fn inflate(from: &Path, to: &Path, limits: &Limits) -> Result<(), ImageError> {
     let mut budget = Budget::new(limits);
@@ -459,5 +466,5 @@ pub(super) fn inflate(from: &Path, to: &Path, limits: &Limits) -> Result<(), Ima
 pub(super) fn is_compressed(file: &Path) -> io::Result<bool> {
     let mut head = Vec::new();
     File::open(file)?.take(4).read_to_end(&mut head)?;
-    Ok(is_compressed_start(&head))
+    Ok(head.starts_with(&GZIP) || zstd::is_begin(&head))
 }

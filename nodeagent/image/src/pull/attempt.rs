@@ -4,7 +4,6 @@ use std::path::Path;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use sha2::{Digest as _, Sha256};
 use tokio::fs::File;
 use tokio::io::{AsyncWrite, AsyncWriteExt as _};
 
@@ -12,7 +11,7 @@ use super::blobs::{Blob, PartialBlob};
 use super::error::PullError;
 use crate::access::PodCredentials;
 use crate::archive::{self, Descriptor};
-use crate::error::io_error;
+use crate::error::{io_error, too_big};
 use crate::registries::Credentials;
 use crate::registry::{Registry, RegistryError, Retries, is_transient};
 use crate::{Digest, ImageError, Reference};
@@ -75,7 +74,7 @@ impl PullAttempt<'_> {
                 .ok_or_else(|| ImageError::Malformed(format!("digest {text:?} of a registry")).into()),
             None => {
                 let manifest = self.client.manifest(&self.manifest_reference(), limit).await.map_err(failed)?;
-                Ok(Digest::from_hash(&Sha256::digest(&manifest)))
+                Ok(Digest::of(&manifest))
             }
         }
     }
@@ -83,7 +82,7 @@ impl PullAttempt<'_> {
     /// Fetches a small blob, such as an image's config, into memory. `limit` is its maximum size in bytes.
     pub(super) async fn small_blob(&self, blob: &Descriptor, limit: u64) -> Result<Vec<u8>, PullError> {
         if blob.size > limit {
-            return Err(ImageError::TooBig { limit, unit: "bytes", detail: format!("config {}", blob.digest) }.into());
+            return Err(too_big(limit, "bytes", format!("config {}", blob.digest)).into());
         }
         let mut partial = PartialBlob::new(Vec::new());
         self.download(blob, &mut partial, Path::new(""), |_| {}).await?;
@@ -169,7 +168,7 @@ impl PullAttempt<'_> {
             let new = &chunk[skipped..];
             if partial.bytes + new.len() as u64 > blob.size {
                 let detail = format!("blob {} is longer than its manifest says", blob.digest);
-                return Err(ImageError::TooBig { limit: blob.size, unit: "bytes", detail }.into());
+                return Err(too_big(blob.size, "bytes", detail).into());
             }
             partial.write(new, path).await?;
             on_progress(partial.bytes);

@@ -19,7 +19,6 @@ use std::sync::{Arc, Mutex, OnceLock, PoisonError, Weak};
 use futures_util::FutureExt as _;
 use futures_util::future::BoxFuture;
 use futures_util::stream::{self, StreamExt as _, TryStreamExt as _};
-use sha2::{Digest as _, Sha256};
 use tokio::sync::Semaphore;
 
 use self::attempt::PullAttempt;
@@ -27,8 +26,8 @@ use self::attempts::PullAttempts;
 use self::blobs::{Blob, Blobs, Key};
 pub use self::error::PullError;
 use super::access::PodCredentials;
-use super::archive::{self, Descriptor, ManifestContent};
-use super::error::io_error;
+use super::archive::{self, Descriptor, MAX_INDEX_DEPTH, ManifestContent};
+use super::error::{io_error, too_big};
 use super::keyring::Keyring;
 use super::layout::{Layout, run_blocking};
 pub use super::progress::{Fetched, Progress};
@@ -44,7 +43,6 @@ const LAYERS_AT_A_TIME: usize = 3;
 /// divide the bandwidth among all of them: the first pod would start as late as the last, or all pulls would time out.
 /// Each registry has its own limit, so that a registry that hangs does not delay the others.
 const LAYERS_PER_REGISTRY: usize = 2 * LAYERS_AT_A_TIME;
-const MAX_INDEX_DEPTH: usize = 3;
 const OCI_INDEX: &str = "application/vnd.oci.image.index.v1+json";
 const OCI_MANIFEST: &str = "application/vnd.oci.image.manifest.v1+json";
 /// The media type of the placeholder `{}` that an artifact has in place of a config (OCI image specification,
@@ -237,15 +235,12 @@ impl Puller {
             self.fetch_manifests(attempt, &layout).await?;
         let config_bytes = attempt.small_blob(&config, self.store.limits().metadata_bytes).await?;
         run_blocking(|| layout.write(&config.digest, &config_bytes))?;
-        let diff_ids = archive::diff_ids(&config_bytes, &config.digest, requires_native_arch);
-        if let Some(kind) = type_of_artifact(&config, artifact_type.as_deref(), diff_ids.is_ok()) {
-            return Err(ImageError::Unsupported(format!(
-                "{} is an artifact of type {kind}, not an image",
-                attempt.image
-            ))
-            .into());
+        let parsed = archive::parse_config(&config_bytes, &config.digest, requires_native_arch);
+        if let Some(kind) = type_of_artifact(&config, artifact_type.as_deref(), parsed.is_ok()) {
+            let artifact = format!("{} is an artifact of type {kind}, not an image", attempt.image);
+            return Err(ImageError::Unsupported(artifact).into());
         }
-        let diff_ids = diff_ids?;
+        let diff_ids = parsed?.diff_ids;
         let missing: Vec<&Descriptor> = run_blocking(|| {
             let (repository, pod_credentials) = (&attempt.image.repository, attempt.pod_credentials.as_ref());
             let mut try_reuse = |diff: &Digest| layout.reuse_layer(diff, repository, pod_credentials);
@@ -298,15 +293,14 @@ impl Puller {
     fn check_size(&self, attempt: &PullAttempt<'_>, layers: usize, missing: &[&Descriptor]) -> Result<(), PullError> {
         let limits = self.store.limits();
         if layers > limits.layers {
-            let (limit, detail) = (limits.layers as u64, format!("{} has {layers}", attempt.image));
-            return Err(ImageError::TooBig { limit, unit: "layers", detail }.into());
+            return Err(too_big(limits.layers as u64, "layers", format!("{} has {layers}", attempt.image)).into());
         }
         let limit = limits.archive_bytes;
         let sum = missing.iter().fold(0_u64, |sum, layer| sum.saturating_add(layer.size));
         if sum <= limit {
             return Ok(());
         }
-        Err(ImageError::TooBig { limit, unit: "bytes", detail: format!("layers of {sum} bytes") }.into())
+        Err(too_big(limit, "bytes", format!("layers of {sum} bytes")).into())
     }
 
     /// Fetches the index, if there is one, and the manifest. Writes them to the layout, and returns the config and the
@@ -318,7 +312,7 @@ impl Puller {
         for depth in 0..=MAX_INDEX_DEPTH {
             let answer = attempt.client.manifest(&reference, self.store.limits().metadata_bytes).await;
             let bytes = answer.map_err(|error| attempt.error("get the manifest", error))?;
-            let digest = Digest::from_hash(&Sha256::digest(&bytes));
+            let digest = Digest::of(&bytes);
             if let Some(expected) = expected.filter(|expected| *expected != digest) {
                 return Err(archive::mismatch("manifest", &expected, &digest).into());
             }

@@ -55,12 +55,6 @@ enum Authorization {
     Bearer(String),
 }
 
-impl std::fmt::Debug for Authorization {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.write_str(if matches!(self, Self::Basic(_)) { "Basic" } else { "Bearer" })
-    }
-}
-
 /// The image that the agent requests from a registry.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct RequestedImage<'a> {
@@ -72,7 +66,6 @@ pub(super) struct RequestedImage<'a> {
 
 /// The client for one registry during one pull. It is not shared between pulls, because a token from one pod's Secret
 /// must not serve another pod (KEP-2535).
-#[derive(Debug)]
 pub(super) struct Registry {
     clients: Arc<Clients>,
     /// The base URL of the registry's API, with a slash at its end.

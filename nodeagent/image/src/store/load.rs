@@ -10,16 +10,17 @@ use std::fs::Permissions;
 use std::io;
 use std::os::unix::fs::PermissionsExt as _;
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, PoisonError};
+use std::sync::Arc;
 
 use futures_util::{Stream, StreamExt as _};
-use sha2::{Digest as _, Sha256};
+use minipod_component_base::lock;
+use minipod_component_base::report::chain;
 use tokio::io::AsyncWriteExt as _;
 
 use super::{ImageStore, LoadOptions};
 use crate::access::{Access, LayerAccess};
 use crate::archive::{self, Archive, PlannedImage, PlannedLayer};
-use crate::error::io_error;
+use crate::error::{io_error, too_big};
 use crate::layers::UnpackLock;
 use crate::layout::run_blocking;
 use crate::unpack::{self, Budget};
@@ -76,10 +77,7 @@ impl ImageStore {
         if let Err(error) =
             removed.and_then(|()| minipod_fs::remove::tree(&work_dir).map_err(io_error("remove", &work_dir)))
         {
-            tracing::warn!(
-                error = minipod_component_base::report::chain(&error),
-                "a load's temporary files stay; the next start removes them"
-            );
+            tracing::warn!(error = chain(&error), "a load's temporary files stay; the next start removes them");
         }
         loaded
     }
@@ -94,10 +92,8 @@ impl ImageStore {
         options: LoadOptions,
     ) -> Result<Vec<ImageRecord>, ImageError> {
         let failed = io_error("load", &archive);
-        let permit = match self.load_slots.clone().acquire_owned().await {
-            Ok(permit) => permit,
-            Err(closed) => return Err(failed(io::Error::other(closed))),
-        };
+        // An error is impossible, because this semaphore is never closed.
+        let permit = self.load_slots.clone().acquire_owned().await;
         let store = self.clone();
         let loading = tokio::task::spawn_blocking(move || {
             // The slot becomes free when the work ends, even if the caller no longer waits for the result.
@@ -136,7 +132,7 @@ impl ImageStore {
         self.layers.flush(load.pinned)?;
         // Only now do the images become visible: all images of the archive, or only some of them if the agent crashes
         // between the writes of two records.
-        let _records_guard = self.records_lock.lock().unwrap_or_else(PoisonError::into_inner);
+        let _records_guard = lock(&self.records_lock);
         if options.pulled.is_none() {
             loaded.iter().try_for_each(|record| self.check_platform(record))?;
         }
@@ -164,13 +160,8 @@ impl ImageStore {
             sizes.insert(diff.clone(), bytes);
             layers.push(diff);
         }
-        let id = match image.id {
-            Some(id) => id,
-            None => {
-                let text = serde_json::to_vec(&(&image.config, &layers)).unwrap_or_default();
-                Digest::from_hash(&Sha256::digest(&text))
-            }
-        };
+        let id_of_content = || Digest::of(&serde_json::to_vec(&(&image.config, &layers)).unwrap_or_default());
+        let id = image.id.unwrap_or_else(id_of_content);
         layers.extend(self.load_implied(load, &layers)?);
         let mut record = ImageRecord {
             id,
@@ -193,8 +184,7 @@ impl ImageStore {
     fn load_layer(&self, load: &mut Load<'_, '_>, layer: &PlannedLayer) -> Result<(Digest, u64), ImageError> {
         let unpack_lock = layer.diff.as_ref().map(|diff| self.pin(load, diff));
         // Several loads may need the layer. The first load that gets the lock unpacks the layer for all of them.
-        let mut blobs =
-            unpack_lock.as_ref().map(|unpack_lock| unpack_lock.lock().unwrap_or_else(PoisonError::into_inner));
+        let mut blobs = unpack_lock.as_ref().map(|unpack_lock| lock(unpack_lock));
         if let (Some(diff), Some(blobs)) = (&layer.diff, &blobs)
             && let Some(bytes) = self.layers.bytes(diff)
             && self.can_reuse(load, layer, diff, blobs)
@@ -339,7 +329,7 @@ impl ImageStore {
             let chunk = chunk.map_err(ImageError::Archive)?;
             bytes += chunk.len() as u64;
             if bytes > limit {
-                return Err(ImageError::TooBig { limit, unit: "bytes", detail: "the archive".to_owned() });
+                return Err(too_big(limit, "bytes", "the archive"));
             }
             file.write_all(&chunk).await.map_err(io_error("write", archive))?;
         }

@@ -11,6 +11,8 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, PoisonError, RwLock};
 
+use minipod_component_base::clock::{boot_ms, wall_ms};
+use minipod_component_base::lock;
 use minipod_fs::replace::{Fsync, ReadableBy, replace};
 use tokio::sync::Semaphore;
 
@@ -171,14 +173,13 @@ impl ImageStore {
             let dir = data_dir.join(dir);
             std::fs::create_dir_all(&dir).map_err(io_error("create", &dir))?;
         }
-        let lock = lock(data_dir)?;
+        let lock = lock_dir(data_dir)?;
         let images = RwLock::new(read_records(&data_dir.join("images"))?);
         let root = data_dir.to_owned();
         let layers = Layers::new(root.join("layers"), options.durable);
         let load_slots = Arc::new(Semaphore::new(LOADS_AT_A_TIME));
         let (records_lock, last_used) = Default::default();
-        let (opened_wall_ms, opened_boot_ms) =
-            (minipod_component_base::clock::wall_ms(), minipod_component_base::clock::boot_ms());
+        let (opened_wall_ms, opened_boot_ms) = (wall_ms(), boot_ms());
         let store = Self {
             root,
             options,
@@ -234,7 +235,7 @@ impl ImageStore {
     /// # Errors
     /// When the record cannot be written.
     pub fn untag(&self, reference: &str) -> Result<Option<ImageRecord>, ImageError> {
-        let _records_guard = self.records_lock.lock().unwrap_or_else(PoisonError::into_inner);
+        let _records_guard = lock(&self.records_lock);
         let name = Reference::parse(reference).ok().filter(|r| r.digest.is_none()).and_then(|r| r.name());
         let Some((name, found)) = name.zip(self.find(reference)) else { return Ok(None) };
         if found.names.len() < 2 || !found.names.contains(&name) {
@@ -270,7 +271,7 @@ impl ImageStore {
     /// so garbage collection keeps it.
     #[must_use]
     pub fn get_for_use(&self, reference: &str) -> Option<ImageRecord> {
-        let mut last_used = self.last_used.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut last_used = lock(&self.last_used);
         // The lock of `last_used` covers both the search and the note that the image is used. The removal of an image
         // takes the same lock, so it cannot happen in between.
         let found = self.find(reference)?;
@@ -283,7 +284,7 @@ impl ImageStore {
     /// unused.
     #[must_use]
     pub fn now_ms(&self) -> u64 {
-        self.opened_wall_ms.saturating_add(minipod_component_base::clock::boot_ms().saturating_sub(self.opened_boot_ms))
+        self.opened_wall_ms.saturating_add(boot_ms().saturating_sub(self.opened_boot_ms))
     }
 
     /// The time when the store was opened, milliseconds since the epoch. The store does not know when images were used
@@ -297,7 +298,7 @@ impl ImageStore {
     /// as the store knows.
     #[must_use]
     pub fn last_used_ms(&self, image: &ImageRecord) -> u64 {
-        let last_used = self.last_used.lock().unwrap_or_else(PoisonError::into_inner);
+        let last_used = lock(&self.last_used);
         // An image without an entry in `last_used` was loaded before the store was opened. Its record may have a later
         // time than the opening, if the wall clock was ahead then.
         last_used.get(&image.id).copied().unwrap_or(image.loaded_wall_ms.min(self.opened_wall_ms))
@@ -306,7 +307,7 @@ impl ImageStore {
     /// Records that pods use these images now.
     pub fn note_used(&self, in_use: &HashSet<Digest>) {
         let now_ms = self.now_ms();
-        let mut last_used = self.last_used.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut last_used = lock(&self.last_used);
         for id in in_use {
             last_used.insert(id.clone(), now_ms);
         }
@@ -320,7 +321,7 @@ impl ImageStore {
     /// When a file cannot be removed.
     pub fn remove_unused(&self, id: &Digest, seen_ms: u64) -> Result<Option<(ImageRecord, u64)>, ImageError> {
         let record = {
-            let _records_guard = self.records_lock.lock().unwrap_or_else(PoisonError::into_inner);
+            let _records_guard = lock(&self.records_lock);
             let Some(record) = self.hide(id, seen_ms) else { return Ok(None) };
             let file = self.record_file(id);
             if let Err(error) = std::fs::remove_file(&file) {
@@ -357,7 +358,7 @@ impl ImageStore {
         if updated_record().is_none() {
             return Ok(());
         }
-        let _records_guard = self.records_lock.lock().unwrap_or_else(PoisonError::into_inner);
+        let _records_guard = lock(&self.records_lock);
         // Computed again under the lock, because the record may have changed since.
         updated_record().map_or(Ok(()), |record| self.write_record(&record))
     }
@@ -404,13 +405,13 @@ impl ImageStore {
     /// # Errors
     /// [`ImageError::User`] when a name is not in these files.
     pub fn resolve_user(&self, record: &ImageRecord, user: &str) -> Result<ResolvedUser, ImageError> {
-        let last_user = || self.last_user.lock().unwrap_or_else(PoisonError::into_inner);
-        if let Some(last) = last_user().as_ref().filter(|last| last.layers == record.layers && last.text == user) {
+        let is_same = |last: &&LastUser| last.layers == record.layers && last.text == user;
+        if let Some(last) = lock(&self.last_user).as_ref().filter(is_same) {
             return Ok(last.resolved.clone());
         }
         let view = View::open(&self.lower_dirs(record))?;
         let resolved = user::resolve(user, &view.read("/etc/passwd")?, &view.read("/etc/group")?)?;
-        *last_user() =
+        *lock(&self.last_user) =
             Some(LastUser { layers: record.layers.clone(), text: user.to_owned(), resolved: resolved.clone() });
         Ok(resolved)
     }
@@ -477,7 +478,7 @@ impl ImageStore {
     /// Hides an image from all look-ups, unless it was used after `seen_ms`. Does not touch the disk, because pods that
     /// look for an image wait for these locks.
     fn hide(&self, id: &Digest, seen_ms: u64) -> Option<Arc<ImageRecord>> {
-        let mut last_used = self.last_used.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut last_used = lock(&self.last_used);
         if last_used.get(id).is_some_and(|used_ms| *used_ms > seen_ms) {
             return None;
         }
@@ -487,7 +488,7 @@ impl ImageStore {
     }
 }
 
-fn lock(data_dir: &Path) -> Result<File, ImageError> {
+fn lock_dir(data_dir: &Path) -> Result<File, ImageError> {
     let path = data_dir.join("images").join(".lock");
     let file = File::options().create(true).truncate(false).write(true).open(&path).map_err(io_error("open", &path))?;
     match file.try_lock() {
