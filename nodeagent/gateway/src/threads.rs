@@ -72,7 +72,7 @@ pub fn run(config: Config, ready: impl FnOnce(), ending: impl Future<Output = ()
         registry,
         buckets: Default::default(),
         slots: Default::default(),
-        lines: Arc::default(),
+        lines: Default::default(),
         passwords: Default::default(),
         tracer: config.tracer,
         is_crowded: AtomicBool::new(false),
@@ -84,13 +84,8 @@ pub fn run(config: Config, ready: impl FnOnce(), ending: impl Future<Output = ()
         let doors: io::Result<Vec<Door>> = (0..config.threads.max(1)).map(|_| start_worker(&shared, &alive)).collect();
         let doors = doors?;
         drop(alive);
-        let counts = doors.iter().map(|door| Arc::clone(&door.connections)).collect();
-        let sources = control::Sources {
-            registry: Arc::clone(&shared.registry),
-            table: Arc::clone(&shared.table),
-            lines: Arc::clone(&shared.lines),
-            connections: counts,
-        };
+        let connections = doors.iter().map(|door| Arc::clone(&door.connections)).collect();
+        let sources = control::Sources { shared: Arc::clone(&shared), connections };
         let acceptors = Acceptors::start([config.http, config.https], config.inner, doors, Arc::clone(&shared))?;
         tokio::spawn(follower.follow());
         ready();

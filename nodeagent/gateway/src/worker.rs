@@ -54,7 +54,7 @@ pub struct Shared {
     /// The state of all limits of open requests.
     pub slots: Slots,
     /// The lines for the file with all requests.
-    pub lines: Arc<Lines>,
+    pub lines: Lines,
     /// The unused bytes of [`Limits::h2_spare_bytes`].
     pub spare_window: Semaphore,
     /// Checks passwords.

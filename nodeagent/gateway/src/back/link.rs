@@ -7,7 +7,7 @@ use std::{
     net::SocketAddr,
     pin::Pin,
     rc::Rc,
-    sync::{Arc, Mutex, MutexGuard, PoisonError},
+    sync::{Arc, Mutex},
     task::{Context, Poll, Wake, Waker},
 };
 
@@ -16,6 +16,7 @@ use hyper::{
     rt::Executor,
 };
 use hyper_util::rt::TokioIo;
+use minipod_component_base::lock;
 use minipod_routing::route::Protocol;
 use tokio::{net::TcpStream, task::spawn_local, time::Instant};
 
@@ -66,13 +67,13 @@ impl Http1 {
     /// connection brings those nearer, so they get no real waker.
     pub fn poll<T>(&mut self, cx: &Context<'_>, mut result: impl FnMut(&mut Context<'_>) -> Poll<T>) -> Poll<T> {
         let mut quiet = Context::from_waker(Waker::noop());
-        self.relay.state().task = None;
+        lock(&self.relay.0).task = None;
         let mut poll = result(&mut quiet);
         if poll.is_pending() && self.drive() {
             poll = result(&mut quiet);
         }
         if poll.is_pending() {
-            let mut relay = self.relay.state();
+            let mut relay = lock(&self.relay.0);
             if relay.is_due { cx.waker().wake_by_ref() } else { relay.task = Some(cx.waker().clone()) }
         }
         poll
@@ -80,7 +81,7 @@ impl Http1 {
 
     /// Reads and writes as much as it can. Returns whether the connection had work.
     pub fn drive(&mut self) -> bool {
-        let is_due = std::mem::take(&mut self.relay.state().is_due);
+        let is_due = std::mem::take(&mut lock(&self.relay.0).is_due);
         let cx = &mut Context::from_waker(&self.waker);
         if is_due && self.connection.as_mut().is_some_and(|connection| connection.poll_without_shutdown(cx).is_ready())
         {
@@ -108,15 +109,9 @@ struct RelayState {
     task: Option<Waker>,
 }
 
-impl Relay {
-    fn state(&self) -> MutexGuard<'_, RelayState> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-}
-
 impl Wake for Relay {
     fn wake(self: Arc<Self>) {
-        let task = std::mem::replace(&mut *self.state(), RelayState { is_due: true, task: None }).task;
+        let task = std::mem::replace(&mut *lock(&self.0), RelayState { is_due: true, task: None }).task;
         if let Some(task) = task {
             task.wake();
         }

@@ -17,8 +17,8 @@ use tokio::{
     time::{sleep, timeout},
 };
 
-use super::{lines::Lines, metrics, stats::Registry};
-use crate::table::CurrentTable;
+use super::metrics;
+use crate::worker::Shared;
 
 /// The longest question.
 const QUESTION_BYTES: u64 = 4_096;
@@ -29,12 +29,8 @@ const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 
 /// The state that the answers come from.
 pub struct Sources {
-    /// The counters and logs.
-    pub registry: Arc<Registry>,
-    /// The lines for the file with all requests.
-    pub lines: Arc<Lines>,
-    /// The table.
-    pub table: Arc<CurrentTable>,
+    /// The counters, the logs and the table.
+    pub shared: Arc<Shared>,
     /// The open connections of each worker.
     pub connections: Vec<Arc<AtomicUsize>>,
 }
@@ -54,15 +50,16 @@ pub async fn serve(listener: UnixListener, sources: Sources) {
 async fn answer(mut stream: UnixStream, sources: Arc<Sources>) -> io::Result<()> {
     let mut line = Vec::new();
     BufReader::new((&mut stream).take(QUESTION_BYTES)).read_until(b'\n', &mut line).await?;
+    let shared = &sources.shared;
     let answer = match serde_json::from_slice(&line)? {
         Question::Metrics => {
             let connections = sources.connections.iter().map(|count| count.load(Ordering::Relaxed)).sum();
-            let lost = sources.lines.lost.load(Ordering::Relaxed);
-            metrics::render(&sources.registry, &sources.table.get(), connections, lost).into()
+            let lost = shared.lines.lost.load(Ordering::Relaxed);
+            metrics::render(&shared.registry, &shared.table.get(), connections, lost).into()
         }
-        Question::Problem => lock(&sources.table.problem).clone().into(),
-        Question::LogLines => sources.lines.take(),
-        Question::AccessLog { source, cursor } => serde_json::to_vec(&sources.registry.access_log(&source, &cursor))?,
+        Question::Problem => lock(&shared.table.problem).clone().into(),
+        Question::LogLines => shared.lines.take(),
+        Question::AccessLog { source, cursor } => serde_json::to_vec(&shared.registry.access_log(&source, &cursor))?,
     };
     stream.write_all(&answer).await
 }
