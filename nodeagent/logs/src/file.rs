@@ -11,7 +11,7 @@ use std::os::unix::fs::{FileExt, MetadataExt};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use minipod_fs::line_count;
+use minipod_fs::{file_error, line_count};
 
 use super::LogError;
 use super::lines::Entry;
@@ -61,11 +61,6 @@ impl LogFile {
         Self { path, file: None, position: 0, tail_lines, missed_lines: 0, buffer: vec![0; BLOCK_BYTES] }
     }
 
-    fn error(&self, operation: &'static str) -> impl FnOnce(io::Error) -> LogError {
-        let path = self.path.clone();
-        move |source| LogError::Io { operation, path, source }
-    }
-
     /// Reads a block and passes its complete lines to `on_line`. Returns false if there is nothing more to read now.
     pub(super) fn read(&mut self, on_line: &mut impl FnMut(&[u8])) -> Result<bool, LogError> {
         if self.file.is_none() && !self.open()? {
@@ -74,7 +69,7 @@ impl LogFile {
         let Some(file) = &self.file else { return Ok(false) };
         let read_bytes = match file.read_at(&mut self.buffer, self.position) {
             Err(error) if error.kind() == ErrorKind::Interrupted => return Ok(true),
-            read_bytes => read_bytes.map_err(self.error("read"))?,
+            read_bytes => read_bytes.map_err(file_error("read log", &self.path))?,
         };
         let block = &self.buffer[..read_bytes];
         let end = block.iter().rposition(|byte| *byte == b'\n');
@@ -109,12 +104,12 @@ impl LogFile {
     fn open(&mut self) -> Result<bool, LogError> {
         let mut first: Option<(File, u64)> = None;
         let mut remaining_lines = self.tail_lines;
-        for (file, _) in open_files(&self.path).map_err(self.error("open"))? {
+        for (file, _) in open_files(&self.path).map_err(file_error("open log", &self.path))? {
             let Some(lines) = &mut remaining_lines else {
                 first = Some((file, 0));
                 continue;
             };
-            let (start, found) = start_of_tail(&file, *lines).map_err(self.error("read"))?;
+            let (start, found) = start_of_tail(&file, *lines).map_err(file_error("read log", &self.path))?;
             *lines -= found;
             first = Some((file, start));
             if *lines == 0 {
@@ -128,7 +123,7 @@ impl LogFile {
 
     /// Decides how to go on after the last complete line. `rest` bytes of an incomplete line come after it.
     fn after_last_line(&self, file: &File, rest: u64) -> Result<AfterLastLine, LogError> {
-        let current = file.metadata().map_err(self.error("look at"))?;
+        let current = file.metadata().map_err(file_error("look at log", &self.path))?;
         if current.len() < self.position {
             return Ok(AfterLastLine::Restart);
         }
@@ -136,12 +131,13 @@ impl LogFile {
         if std::fs::metadata(&self.path).is_ok_and(|named| FileId::of(&named) == FileId::of(&current)) {
             return Ok(AfterLastLine::Wait);
         }
-        let Some(next) = successor(&self.path, file).map_err(self.error("open the successor of"))? else {
+        let Some(next) = successor(&self.path, file).map_err(file_error("open the successor of log", &self.path))?
+        else {
             return Ok(AfterLastLine::Wait);
         };
         // The supervisor writes nothing to a file when there is a newer one. But it may have written the last lines of
         // this file after the reader reached the end.
-        let length = file.metadata().map_err(self.error("look at"))?.len();
+        let length = file.metadata().map_err(file_error("look at log", &self.path))?.len();
         Ok(if length > self.position + rest { AfterLastLine::More } else { AfterLastLine::File(next) })
     }
 }

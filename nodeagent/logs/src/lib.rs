@@ -18,7 +18,6 @@ mod lines;
 mod tests;
 
 use std::future::Future;
-use std::io;
 use std::os::fd::OwnedFd;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant, SystemTime};
@@ -64,20 +63,7 @@ pub struct Chunk {
 }
 
 /// A log could not be read, or only in part.
-#[derive(Debug, thiserror::Error)]
-pub enum LogError {
-    /// A file operation failed.
-    #[error("{operation} log {}", path.display())]
-    Io {
-        /// The operation.
-        operation: &'static str,
-        /// The log file.
-        path: PathBuf,
-        /// The operating system's error.
-        #[source]
-        source: io::Error,
-    },
-}
+pub type LogError = minipod_fs::FileError;
 
 /// Returns a log as a stream of chunks. Dropping the stream ends the reading.
 ///

@@ -9,7 +9,7 @@ use std::time::Instant;
 
 use minipod_component_base::lock;
 use minipod_fs::replace::{Fsync, ReadableBy, replace, sync_parent};
-use minipod_fs::{FileError, file_error};
+use minipod_fs::{FileError, file_error, ignore_absence};
 use minipod_proto::v1::PodVolumeName;
 use serde::{Deserialize, Serialize};
 
@@ -170,9 +170,9 @@ impl Records {
     /// The record must not return after a power cut, because the volume and its driver may be gone by then.
     pub(crate) async fn remove(&self, record: &Record) -> Result<(), MountError> {
         let path = self.path(record);
-        blocking(move || match std::fs::remove_file(&path).and_then(|()| sync_parent(&path)) {
-            Err(error) if error.kind() != io::ErrorKind::NotFound => Err(file_error("remove", &path)(error).into()),
-            _ => Ok(()),
+        blocking(move || {
+            let removed = std::fs::remove_file(&path).and_then(|()| sync_parent(&path));
+            Ok(ignore_absence(removed).map_err(file_error("remove", &path))?)
         })
         .await?;
         lock(&self.entries).remove(&record.target);
