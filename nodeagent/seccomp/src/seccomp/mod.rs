@@ -19,7 +19,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 use minipod_proto::v1::{Container, Pod, SeccompProfile};
 
 use crate::privileges::is_privileged;
-use bpf::{Action, TooLong};
+use bpf::Action;
 use profile::{Facts, Profile, ProfileError};
 
 /// Size limit for a file with a profile.
@@ -46,11 +46,9 @@ pub fn choice(pod: &Pod, container: &Container, node_default: bool) -> Choice {
     }
     let of_pod = || pod.spec.as_ref()?.security_context.as_ref()?.seccomp_profile.as_ref();
     let requested: Option<&SeccompProfile> = own.and_then(|context| context.seccomp_profile.as_ref()).or_else(of_pod);
-    match requested.map(|profile| profile.r#type.as_str()) {
-        Some("Unconfined") => Choice::Unconfined,
-        Some("Localhost") => {
-            Choice::Localhost(requested.map(|requested| requested.localhost_profile.clone()).unwrap_or_default())
-        }
+    match requested {
+        Some(profile) if profile.r#type == "Unconfined" => Choice::Unconfined,
+        Some(profile) if profile.r#type == "Localhost" => Choice::Localhost(profile.localhost_profile.clone()),
         // An unknown type, perhaps of a newer API server, counts as RuntimeDefault, so that the container still has a
         // filter.
         Some(_) => Choice::RuntimeDefault,
@@ -81,15 +79,6 @@ pub enum SeccompError {
         /// The error.
         #[source]
         source: ProfileError,
-    },
-    /// The profile is too long for the kernel.
-    #[error("seccompProfile {name:?}")]
-    TooLong {
-        /// The name from the manifest.
-        name: String,
-        /// The filter's length.
-        #[source]
-        source: TooLong,
     },
 }
 
@@ -143,11 +132,11 @@ impl Profiles {
     }
 
     fn compile(&self, name: &str, profile: &Profile, capabilities: u64) -> Result<Vec<u8>, SeccompError> {
-        let name = || name.to_owned();
+        let invalid = |source| SeccompError::Profile { name: name.to_owned(), source };
         let facts = Facts { capabilities, kernel: self.kernel, processor: architectures::NODE };
-        let tables = profile.tables(facts).map_err(|source| SeccompError::Profile { name: name(), source })?;
+        let tables = profile.tables(facts).map_err(invalid)?;
         // The profile has no rules for other architectures, so it allows none of their system calls.
-        bpf::compile(&tables, Action::KillProcess).map_err(|source| SeccompError::TooLong { name: name(), source })
+        bpf::compile(&tables, Action::KillProcess).map_err(|error| invalid(ProfileError::TooLong(error)))
     }
 }
 

@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use serde::{Deserialize, Deserializer};
 
 use super::architectures::{Processor, is_system_call};
-use super::bpf::{Action, Comparison, Condition, Rule, Table};
+use super::bpf::{Action, Comparison, Condition, Rule, Table, TooLong};
 use crate::privileges::capability_bit;
 
 /// A seccomp profile.
@@ -121,6 +121,9 @@ pub enum ProfileError {
     /// The profile does not have the right format.
     #[error("{0}")]
     Format(String),
+    /// The profile is too long for the kernel.
+    #[error(transparent)]
+    TooLong(TooLong),
     /// A value that is unknown or not supported.
     #[error("{field} {value:?}: want {wanted}")]
     InvalidValue {
