@@ -120,13 +120,7 @@ pub fn remove_cgroups(cgroup_root: &str, uid: &str) -> Result<(), CleanupError> 
 /// If a file cannot be removed.
 pub fn remove_files(dir: &Path) -> Result<(), CleanupError> {
     for name in [files::SOCKET, files::STATE, files::NEW_STATE, files::EVENTS, files::LOCK] {
-        let path = dir.join(name);
-        match std::fs::remove_file(&path) {
-            Err(error) if error.kind() != io::ErrorKind::NotFound => {
-                return Err(file_error("remove", &path)(error).into());
-            }
-            _ => {}
-        }
+        minipod_fs::remove::file(&dir.join(name))?;
     }
     Ok(())
 }

@@ -83,16 +83,9 @@ impl Journal {
     }
 }
 
-fn remove(path: &Path) -> io::Result<()> {
-    match std::fs::remove_file(path) {
-        Err(error) if error.kind() != io::ErrorKind::NotFound => Err(error),
-        _ => Ok(()),
-    }
-}
-
 fn fresh_file(dir: &Path) -> io::Result<File> {
     let path = dir.join(files::EVENTS);
-    remove(&path)?;
+    minipod_fs::ignore_absence(std::fs::remove_file(&path))?;
     OpenOptions::new().create(true).append(true).open(path)
 }
 

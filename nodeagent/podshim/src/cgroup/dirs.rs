@@ -26,6 +26,10 @@ pub(super) fn create_v2(dir: &Path) -> Result<(), FileError> {
     if let Some(parent) = dir.parent() {
         enable_controllers(parent)?;
     }
+    create_if_missing(dir)
+}
+
+fn create_if_missing(dir: &Path) -> Result<(), FileError> {
     match fs::create_dir(dir) {
         Err(error) if error.kind() != io::ErrorKind::AlreadyExists => Err(file_error("create cgroup", dir)(error)),
         _ => Ok(()),
@@ -58,12 +62,7 @@ fn enable_controllers(dir: &Path) -> Result<(), FileError> {
 /// Moves the processes of a cgroup to a new child cgroup, `minipod-init`.
 fn move_processes_down(dir: &Path) -> Result<(), FileError> {
     let child = dir.join("minipod-init");
-    match fs::create_dir(&child) {
-        Err(error) if error.kind() != io::ErrorKind::AlreadyExists => {
-            return Err(file_error("create cgroup", &child)(error));
-        }
-        _ => {}
-    }
+    create_if_missing(&child)?;
     let procs = child.join("cgroup.procs");
     for pid in own_pids(dir) {
         match write_value(&procs, &pid.to_string()) {
@@ -126,10 +125,7 @@ pub(super) fn remove_dir(dir: &Path) -> io::Result<()> {
         // that the cgroup still has processes.
         Err(error) if is_busy(&error) => {
             subgroups(dir).iter().try_for_each(|sub| remove_dir(sub))?;
-            match fs::remove_dir(dir) {
-                Err(error) if error.kind() != io::ErrorKind::NotFound => Err(error),
-                _ => Ok(()),
-            }
+            minipod_fs::ignore_absence(fs::remove_dir(dir))
         }
         result => result,
     }

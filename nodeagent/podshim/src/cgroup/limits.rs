@@ -3,7 +3,7 @@
 use std::fs;
 use std::path::Path;
 
-use minipod_fs::{FileError, file_error};
+use minipod_fs::{FileError, file_error, ignore_absence};
 
 use super::dirs::write_value;
 use crate::protocol::Limits;
@@ -16,6 +16,16 @@ pub(super) struct Setting {
     pub(super) value: String,
     /// Whether the file may be missing, because not every kernel has it.
     pub(super) optional: bool,
+}
+
+impl Setting {
+    /// Writes the value into the cgroup `dir`.
+    pub(super) fn write(&self, dir: &Path) -> Result<(), FileError> {
+        let path = dir.join(self.file);
+        let written = write_value(&path, &self.value);
+        let written = if self.optional { ignore_absence(written) } else { written };
+        written.map_err(file_error("set", &path))
+    }
 }
 
 /// The files and values for a controller. Version 2 has one directory for all controllers, so it ignores `controller`.

@@ -105,12 +105,7 @@ impl Group {
     pub fn set_limits(&self, limits: &Limits) -> Result<(), FileError> {
         for (controller, dir) in &self.dirs {
             for setting in settings_of(controller, self.v2, limits) {
-                let path = dir.join(setting.file);
-                match write_value(&path, &setting.value) {
-                    Err(error) if setting.optional && error.kind() == io::ErrorKind::NotFound => {}
-                    Err(error) => return Err(file_error("set", &path)(error)),
-                    Ok(()) => {}
-                }
+                setting.write(dir)?;
             }
             if *controller == "cpuset"
                 && dir.is_dir()
@@ -133,11 +128,11 @@ impl Group {
     /// # Errors
     /// If a limit cannot be set. Later limits are not set then.
     pub fn replace_limits(&self, limits: &Limits) -> Result<(), FileError> {
-        let mut settings: Vec<(PathBuf, String, bool)> = Vec::new();
+        let mut settings = Vec::new();
         for (controller, dir) in &self.dirs {
             let of_controller =
                 settings_of(controller, self.v2, limits).into_iter().chain(removals(controller, self.v2, limits));
-            settings.extend(of_controller.map(|setting| (dir.join(setting.file), setting.value, setting.optional)));
+            settings.extend(of_controller.map(|setting| (dir, setting)));
         }
         // Version 1: the limit of memory and swap together may never be below the memory limit. So when the limits
         // increase, the combined limit must be set first.
@@ -147,16 +142,9 @@ impl Group {
             (Some(_), None) => false,
         };
         if is_increase {
-            settings.sort_by_key(|(path, ..)| !path.ends_with("memory.memsw.limit_in_bytes"));
+            settings.sort_by_key(|(_, setting)| setting.file != "memory.memsw.limit_in_bytes");
         }
-        for (path, value, optional) in settings {
-            match write_value(&path, &value) {
-                Err(error) if optional && error.kind() == io::ErrorKind::NotFound => {}
-                Err(error) => return Err(file_error("set", &path)(error)),
-                Ok(()) => {}
-            }
-        }
-        Ok(())
+        settings.into_iter().try_for_each(|(dir, setting)| setting.write(dir))
     }
 
     /// A copy of `limits` whose CPU quota and memory limit are raised to the cgroup's current values if they are lower.
@@ -181,8 +169,8 @@ impl Group {
             ("memory.usage_in_bytes", "total_inactive_file ")
         };
         let number = |text: &str| text.trim().parse::<u64>().ok();
-        let used = self.memory_file(usage).as_deref().and_then(number).unwrap_or(0);
-        let stat = self.memory_file("memory.stat").unwrap_or_default();
+        let used = self.read("memory", usage).as_deref().and_then(number).unwrap_or(0);
+        let stat = self.read("memory", "memory.stat").unwrap_or_default();
         let inactive = stat.lines().find_map(|line| number(line.strip_prefix(inactive)?)).unwrap_or(0);
         used.saturating_sub(inactive)
     }
@@ -191,26 +179,23 @@ impl Group {
     /// counts its CPU time.
     #[must_use]
     pub fn cpu_used_us(&self) -> Option<u64> {
-        let dir = self.dirs.iter().find(|(controller, _)| self.v2 || *controller == "cpuacct").map(|(_, dir)| dir)?;
         if self.v2 {
-            let stat = fs::read_to_string(dir.join("cpu.stat")).ok()?;
+            let stat = self.read("cpuacct", "cpu.stat")?;
             return stat.lines().find_map(|line| line.strip_prefix("usage_usec ")?.parse().ok());
         }
-        fs::read_to_string(dir.join("cpuacct.usage")).ok()?.trim().parse::<u64>().ok().map(|ns| ns / 1_000)
+        self.read("cpuacct", "cpuacct.usage")?.trim().parse::<u64>().ok().map(|ns| ns / 1_000)
     }
 
     /// The number of processes and threads in the cgroup and below it, or 0 if no controller counts them.
     #[must_use]
     pub fn tasks(&self) -> u64 {
-        let dir = self.dirs.iter().find(|(controller, _)| self.v2 || *controller == "pids").map(|(_, dir)| dir);
-        let text = dir.and_then(|dir| fs::read_to_string(dir.join("pids.current")).ok());
-        text.and_then(|text| text.trim().parse().ok()).unwrap_or(0)
+        self.read("pids", "pids.current").and_then(|text| text.trim().parse().ok()).unwrap_or(0)
     }
 
     /// The memory limit, if there is one.
     #[must_use]
     pub fn memory_limit_bytes(&self) -> Option<u64> {
-        let text = self.memory_file(if self.v2 { "memory.max" } else { "memory.limit_in_bytes" })?;
+        let text = self.read("memory", if self.v2 { "memory.max" } else { "memory.limit_in_bytes" })?;
         // Version 1 shows the largest possible number if there is no limit.
         text.trim().parse::<u64>().ok().filter(|limit| *limit < 1 << 62)
     }
@@ -218,14 +203,14 @@ impl Group {
     /// The CPU quota per period in microseconds, if there is one.
     #[must_use]
     pub fn cpu_quota_us(&self) -> Option<u64> {
-        let dir = self.dirs.iter().find(|(controller, _)| self.v2 || *controller == "cpu").map(|(_, dir)| dir)?;
         let file = if self.v2 { "cpu.max" } else { "cpu.cfs_quota_us" };
-        fs::read_to_string(dir.join(file)).ok()?.split_ascii_whitespace().next()?.parse().ok()
+        self.read("cpu", file)?.split_ascii_whitespace().next()?.parse().ok()
     }
 
-    fn memory_file(&self, name: &str) -> Option<String> {
-        let dir = self.dirs.iter().find(|(controller, _)| self.v2 || *controller == "memory").map(|(_, dir)| dir)?;
-        fs::read_to_string(dir.join(name)).ok()
+    /// Reads a file of a controller. `None` if the cgroup lacks the controller or the file.
+    fn read(&self, controller: &str, file: &str) -> Option<String> {
+        let (_, dir) = self.dirs.iter().find(|(known, _)| self.v2 || *known == controller)?;
+        fs::read_to_string(dir.join(file)).ok()
     }
 
     /// Opens the files that a new process needs to join this cgroup.
@@ -275,8 +260,7 @@ impl Group {
     #[must_use]
     pub fn oom_kills(&self) -> u64 {
         let file = if self.v2 { "memory.events" } else { "memory.oom_control" };
-        let dir = self.dirs.iter().find(|(controller, _)| self.v2 || *controller == "memory");
-        let text = dir.and_then(|(_, dir)| fs::read_to_string(dir.join(file)).ok()).unwrap_or_default();
+        let text = self.read("memory", file).unwrap_or_default();
         text.lines().find_map(|line| line.strip_prefix("oom_kill ")?.trim().parse().ok()).unwrap_or(0)
     }
 

@@ -120,10 +120,7 @@ fn open_upper(root: &Rootfs) -> Step<Option<(OwnedFd, OwnedFd)>> {
     // An earlier start that failed may have mounted this layer with the option `volatile`. overlayfs then leaves a
     // marker and refuses to mount the layer again, so remove the marker.
     let marker = Path::new(&root.work).join("work/incompat");
-    match std::fs::remove_dir_all(&marker) {
-        Err(error) if error.kind() != std::io::ErrorKind::NotFound => return Err(error).node("remove", &marker),
-        _ => {}
-    }
+    minipod_fs::ignore_absence(std::fs::remove_dir_all(&marker)).node("remove", &marker)?;
     Ok(Some((open_dir(&root.upper)?, open_dir(&root.work)?)))
 }
 

@@ -7,6 +7,7 @@
 use minipod_podshim::protocol::{Empty, Fault, Refused, RequestKind, ResponseKind};
 use nix::sys::epoll::{EpollEvent, EpollFlags};
 
+use super::sandbox::Explain as _;
 use super::{RequestId, Supervisor, Token, process_tree, refused};
 use crate::client::Client;
 
@@ -189,7 +190,5 @@ impl Supervisor {
 }
 
 fn unknown_request() -> Refused {
-    let mut refused = refused("understand the request", "", Fault::Request);
-    refused.detail = "the supervisor is older than the agent".to_owned();
-    refused
+    refused("understand the request", "", Fault::Request).because("the supervisor is older than the agent")
 }

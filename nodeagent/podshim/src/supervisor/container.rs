@@ -29,7 +29,7 @@ use super::sandbox::{Explain as _, cgroup_refused, null};
 use super::{
     FIRST_CHECK_MS, MAX_CONTAINERS, RequestId, Supervisor, Token, check_pause_ms, now_ms, refused, wall_ms, wall_us,
 };
-use crate::child::report::{Failure, Reporter, errno_of};
+use crate::child::report::{Context as _, Failure, Reporter, errno_of};
 use crate::child::users::Users;
 use crate::child::{self, Common, ContainerChild, Stdio};
 use crate::logs::{Logger, Progress, Task};
@@ -148,8 +148,7 @@ impl Container {
     /// A handle on the main process.
     pub fn init_fd(&self) -> Result<OwnedFd, Failure> {
         let gone = || Failure::node("find", "the container's process", Errno::ESRCH);
-        let copy = self.init.as_ref().ok_or_else(gone)?.as_fd().try_clone_to_owned();
-        copy.map_err(|error| Failure::node("copy a descriptor", "", errno_of(&error)))
+        self.init.as_ref().ok_or_else(gone)?.as_fd().try_clone_to_owned().node("copy a descriptor", "")
     }
 
     /// The next time at which the supervisor must check this container, because one of its time limits ends.
@@ -345,8 +344,7 @@ impl Supervisor {
         group: &Group,
         joins: minipod_podshim::cgroup::JoinFiles,
     ) -> Result<NewContainer, Failure> {
-        let io_failure = |error: std::io::Error| Failure::node("make a pipe", "", errno_of(&error));
-        let (report, reporter) = crate::pipe().map_err(io_failure)?;
+        let (report, reporter) = crate::pipe().node("make a pipe", "")?;
         let (stdio, console, mut resources) = self.create_streams(spec)?;
         let pause = self.pause_fd()?;
         let mut namespaces = CloneFlags::CLONE_NEWNS;
@@ -364,8 +362,7 @@ impl Supervisor {
         let cgroups: Vec<(String, PathBuf)> = group.directories();
         let shared = self.sandbox.shared_namespaces();
         let user_namespace = self.sandbox.user_namespace.as_ref().map(OwnedFd::try_clone).transpose();
-        let user_namespace =
-            user_namespace.map_err(|error| Failure::node("copy a descriptor", "", errno_of(&error)))?;
+        let user_namespace = user_namespace.node("copy a descriptor", "")?;
         let ids = self.sandbox.id_range();
         // Prepared /dev trees have terminals that belong to a group of the node. They do not fit a pod with its own
         // user ids.
@@ -394,10 +391,7 @@ impl Supervisor {
         let mut resources = NewContainer::default();
         let number = self.next_number;
         self.next_number += 1;
-        let open = |log: &LogSpec, pipes| {
-            let task = Task::open(number, log, pipes);
-            task.map_err(|error| Failure::node("open log", &log.path, errno_of(&error)))
-        };
+        let open = |log: &LogSpec, pipes| Task::open(number, log, pipes).node("open log", &log.path);
         if spec.terminal.is_some() {
             let mut task = spec.log.as_ref().map(|log| open(log, None)).transpose()?;
             resources.first_output = task.as_mut().and_then(|task| FirstOutput::keep(task, spec));
@@ -431,7 +425,7 @@ impl Supervisor {
         let mut task = open(log, Some([out, err]))?;
         resources.first_output = FirstOutput::keep(&mut task, spec);
         (resources.log, resources.progress) = (Some(number), Some(task.progress()));
-        self.add_log(task).map_err(|error| Failure::node("begin log", &log.path, errno_of(&error)))?;
+        self.add_log(task).node("begin log", &log.path)?;
         Ok((Stdio { stdin, stdout, stderr, terminal: false }, None, resources))
     }
 
@@ -459,8 +453,7 @@ impl Supervisor {
     fn pause_fd(&self) -> Result<OwnedFd, Failure> {
         let gone = || Failure::node("find", "the infra container", Errno::ESRCH);
         let pause = self.children.get(&self.sandbox.pid).ok_or_else(gone)?;
-        let copy = pause.pidfd.as_fd().try_clone_to_owned();
-        copy.map_err(|error| Failure::node("copy a descriptor", "", errno_of(&error)))
+        pause.pidfd.as_fd().try_clone_to_owned().node("copy a descriptor", "")
     }
 
     fn add_log(&mut self, task: Box<Task>) -> std::io::Result<()> {

@@ -20,7 +20,7 @@ use super::container::Container;
 use super::drain::{Drain, DrainLimits, OutputState};
 use super::sandbox::{Explain as _, cgroup_refused, null};
 use super::{RequestId, Supervisor, Token, now_ms, refused};
-use crate::child::report::{Failure, Reporter, errno_of};
+use crate::child::report::{Context as _, Failure, Reporter};
 use crate::child::users::node_id;
 use crate::child::{self, Common, ExecChild, Stdio};
 use crate::client::{Client, ExecSession};
@@ -171,21 +171,17 @@ impl Supervisor {
         exec: &Exec,
         (spec, init, joins): (minipod_podshim::protocol::ContainerSpec, OwnedFd, minipod_podshim::cgroup::JoinFiles),
     ) -> Result<ExecSession, Failure> {
-        let io_failure = |error: std::io::Error| Failure::node("make a pipe", "", errno_of(&error));
-        let (report, reporter) = crate::pipe().map_err(io_failure)?;
+        let (report, reporter) = crate::pipe().node("make a pipe", "")?;
         let (stdio, ends) = match &exec.terminal {
             Some(window) => self.terminal_streams(&exec.name, *window, exec.stdin)?,
-            None => pipe_streams(exec.stdin).map_err(io_failure)?,
+            None => pipe_streams(exec.stdin).node("make a pipe", "")?,
         };
         let mut env = exec.env.clone();
         if stdio.terminal && !spec.env.iter().any(|pair| pair.starts_with("TERM=")) {
             env.push("TERM=xterm".to_owned());
         }
-        let pid_namespace = if self.sandbox.uses_node_pids() {
-            None
-        } else {
-            Some(init.try_clone().map_err(|error| Failure::node("copy a descriptor", "", errno_of(&error)))?)
-        };
+        let pid_namespace =
+            if self.sandbox.uses_node_pids() { None } else { Some(init.try_clone().node("copy a descriptor", "")?) };
         let mut namespaces = CloneFlags::CLONE_NEWNS | CloneFlags::CLONE_NEWCGROUP | self.sandbox.shared_namespaces();
         let range = self.sandbox.id_range();
         if range.is_some() {
@@ -210,8 +206,7 @@ impl Supervisor {
         let owner = node_id(self.sandbox.id_range().as_ref(), owner)?;
         let pid = container.map_or(0, Container::pid);
         let (master, terminal) = terminal::open_in(pid, owner, window)?;
-        let io_failure = |error: std::io::Error| Failure::node("copy a descriptor", "", errno_of(&error));
-        let copy = |fd: &OwnedFd| fd.try_clone().map_err(io_failure);
+        let copy = |fd: &OwnedFd| fd.try_clone().node("copy a descriptor", "");
         let input = if stdin { Some(copy(&master)?) } else { None };
         let (stdin, stdout) = (copy(&terminal)?, copy(&terminal)?);
         let stdio = Stdio { stdin, stdout, stderr: terminal, terminal: true };

@@ -174,11 +174,10 @@ impl Supervisor {
         (mut namespaces, prebuilt): (CloneFlags, prepared::Namespaces),
         joins: minipod_podshim::cgroup::JoinFiles,
     ) -> Result<(u32, Option<OwnedFd>), Failure> {
-        let pipe_failure = |error: std::io::Error| Failure::node("make a pipe", "", child::report::errno_of(&error));
-        let (report, reporter) = crate::pipe().map_err(pipe_failure)?;
+        let (report, reporter) = crate::pipe().node("make a pipe", "")?;
         let stdio = Stdio { stdin: null()?, stdout: null()?, stderr: null()?, terminal: false };
         let common = Common { joins, stdio, reporter: Reporter(reporter.into()) };
-        let program = self.pause_program.try_clone().map_err(pipe_failure)?;
+        let program = self.pause_program.try_clone().node("make a pipe", "")?;
         // The child inherits the prepared namespaces (`run_within` below) and does not enter them itself. So it is in
         // the right namespaces as soon as the agent learns its process id.
         prebuilt.shared.iter().for_each(|(kind, _)| namespaces.remove(*kind));
@@ -196,10 +195,9 @@ impl Supervisor {
             let fork_result = prepared::run_within(&prebuilt.shared, || {
                 self.fork(Role::Pause, namespaces, (common, report), |common| child::pause(&child, common))
             });
-            let enter = |error| Failure::node("enter", "the sandbox's namespaces", child::report::errno_of(&error));
-            return Ok((fork_result.map_err(enter)??, None));
+            return Ok((fork_result.node("enter", "the sandbox's namespaces")??, None));
         };
-        let (gate, gate_writer) = nix::unistd::pipe2(OFlag::O_CLOEXEC).map_err(|errno| pipe_failure(errno.into()))?;
+        let (gate, gate_writer) = nix::unistd::pipe2(OFlag::O_CLOEXEC).node("make a pipe", "")?;
         let proc = crate::sys::new_mount(c"proc", &[], 0).node("make procfs for", "sysctls")?;
         let own_users = Some(OwnUsers { gate, proc });
         let child = PauseChild { spec, program: &program, shared_memory, own_users };
@@ -250,12 +248,7 @@ impl Supervisor {
         self.sandbox.ended_ms = now_ms();
         self.state_changed = true;
         self.refuse_waiting_starts("the sandbox ended");
-        for container in self.containers.values_mut() {
-            container.kill_group();
-        }
-        for child in self.children.values() {
-            let _ = child.pidfd.signal(libc::SIGKILL);
-        }
+        self.kill_all();
     }
 
     pub(super) fn refuse_waiting_starts(&mut self, why: &str) {
@@ -324,8 +317,7 @@ fn map_users(pid: u32, range: IdRange, oom_score_adj: i32) -> Result<OwnedFd, Fa
 
 /// Opens the null device.
 pub(super) fn null() -> Result<OwnedFd, Failure> {
-    let opened = std::fs::File::options().read(true).write(true).open("/dev/null");
-    opened.map(Into::into).map_err(|error| Failure::node("open", "/dev/null", child::report::errno_of(&error)))
+    File::options().read(true).write(true).open("/dev/null").map(OwnedFd::from).node("open", "/dev/null")
 }
 
 pub(super) fn cgroup_refused(error: &minipod_fs::FileError) -> Refused {
