@@ -17,12 +17,38 @@ pub fn images_dir(programs: &Path) -> PathBuf {
     find(programs, "images", "target/images")
 }
 
+/// The directory has none of the built-in images.
+#[derive(Debug, thiserror::Error)]
+#[error("found no example images in {}", .0.display())]
+pub struct NoExampleImages(PathBuf);
+
 /// The archives of the built-in images that exist on this machine. `cargo install` installs none.
-pub fn images(programs: &Path) -> Vec<PathBuf> {
-    IMAGES.map(|name| images_dir(programs).join(name)).into_iter().filter(|archive| archive.is_file()).collect()
+pub fn images(programs: &Path) -> Result<Vec<PathBuf>, NoExampleImages> {
+    let dir = images_dir(programs);
+    let archives = Vec::from_iter(IMAGES.iter().map(|name| dir.join(name)).filter(|archive| archive.is_file()));
+    if archives.is_empty() { Err(NoExampleImages(std::path::absolute(&dir).unwrap_or(dir))) } else { Ok(archives) }
 }
 
 /// The directory of the example manifests.
 pub fn examples(programs: &Path) -> PathBuf {
     find(programs, "examples", "deploy/examples")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_lack_of_example_images_names_the_directory() {
+        let prefix = tempfile::tempdir().unwrap();
+        let (programs, installed) = (prefix.path().join("bin"), prefix.path().join("share/minipod/images"));
+        let lack = || images(&programs).unwrap_err().to_string();
+        // Tests run in the crate's directory, which has no images.
+        let in_checkout = std::env::current_dir().unwrap().join("target/images");
+        assert_eq!(lack(), format!("found no example images in {}", in_checkout.display()));
+        std::fs::create_dir_all(&installed).unwrap();
+        assert_eq!(lack(), format!("found no example images in {}", installed.display()));
+        std::fs::write(installed.join(IMAGES[0]), "").unwrap();
+        assert_eq!(images(&programs).unwrap(), [installed.join(IMAGES[0])]);
+    }
 }

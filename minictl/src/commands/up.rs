@@ -9,7 +9,7 @@ use minipod_proto::v1::ImageLoadStart;
 
 use super::image;
 use crate::built_in;
-use crate::console::{print, print_stderr};
+use crate::console::{print, print_note, print_stderr};
 use crate::error::CliError;
 use crate::local::{self, LocalCluster, NodeOptions, Options, SitePorts, Store};
 
@@ -113,7 +113,10 @@ pub async fn run(options: &UpArgs) -> Result<(), CliError> {
     cluster.warnings().iter().for_each(|warning| print_stderr!("warning: {warning}"));
     let archives = match &options.images {
         Some(dir) => archives_in(dir)?,
-        None => built_in::images(&cluster.options().bin_dir),
+        None => built_in::images(&cluster.options().bin_dir).unwrap_or_else(|lack| {
+            print_note!("{lack}; to load an image: minictl image load FILE");
+            Vec::new()
+        }),
     };
     let images = until_interrupted(load_images(cluster.client(), &archives)).await??;
     // A minictl in --bin-dir may be of another release.
