@@ -1,8 +1,8 @@
 //! `minictl why` for a workload, an autoscaler or a Service: its state in one line, and what holds it up.
 
 use minipod_api_types::{
-    CronJob, DaemonSet, DecodedObject, HorizontalPodAutoscaler, IntOrString, Job, JobStatus, Service, ServiceSpec,
-    ServiceType, StatusCondition,
+    CronJob, DaemonSet, DecodedObject, HorizontalPodAutoscaler, IntOrString, Job, JobStatus, ParsedContent, Service,
+    ServiceSpec, ServiceType, StatusCondition, service_traffic,
 };
 use minipod_proto::sleep::{Sleeping, State};
 use minipod_proto::v1::{Event, Object, Pod};
@@ -31,6 +31,9 @@ pub fn lines(kind: Kind, object: &Object, pods: &[Pod], events: &[Event]) -> Vec
     }
     if kind == Kind::Service {
         lines.extend(lack_of_address(Service::of(object)).map(|why| format!("  it has no external address: {why}")));
+        if allows_no_client(object) {
+            lines.push("  its loadBalancerSourceRanges allow no client: none is a valid IPv4 range".to_owned());
+        }
     }
     let problems = fields::conditions(object).into_iter().filter(is_problem);
     lines.extend(problems.map(|problem| format!("  {}: {}", problem.reason, problem.message)));
@@ -137,6 +140,15 @@ fn lack_of_address(Service { spec, status, .. }: Service) -> Option<String> {
     })
 }
 
+/// Whether the nodes drop the packets of all clients of a LoadBalancer, because no source range is an IPv4 range.
+fn allows_no_client(service: &Object) -> bool {
+    let (meta, content) = (service.meta(), ParsedContent::<Service>::of(service));
+    let is_ours = content.value.spec.load_balancer_class.is_none() && service_traffic::other_proxy(meta).is_none();
+    let is_ipv4 = |range: &&str| service_traffic::is_range(range) && !range.contains(':');
+    let ranges = service_traffic::source_ranges(meta, &content);
+    is_ours && service_traffic::has_traffic_mark(meta) && ranges.is_some_and(|ranges| !ranges.iter().any(is_ipv4))
+}
+
 #[cfg(test)]
 mod tests {
     use minipod_proto::manifest;
@@ -168,6 +180,34 @@ mod tests {
             let object = Object::from_json(kind, manifest::parse_value(&text).expect("YAML")).expect("an object");
             let found = lines(kind, &object, &[], &[]).join("|");
             assert!(found.contains(want), "{fields}: {found}");
+        }
+    }
+
+    #[test]
+    fn source_ranges_that_allow_no_client_are_named() {
+        let mark = format!("{}: 'true'", service_traffic::TRAFFIC_MARK);
+        let marked = format!("annotations: {{{mark}}}");
+        let annotated = format!("annotations: {{{mark}, {}: '2001:db8::/32'}}", service_traffic::SOURCE_RANGES);
+        let of_other_proxy = format!("{marked}, labels: {{service.kubernetes.io/service-proxy-name: other}}");
+        let only_ipv6 = "loadBalancerSourceRanges: ['2001:db8::/32']";
+        let with_class = format!("{only_ipv6}, loadBalancerClass: example.org/other");
+        for (meta, spec, is_named) in [
+            (marked.as_str(), only_ipv6, true),
+            (&marked, "loadBalancerSourceRanges: [wrong, '::/0']", true),
+            (&marked, "loadBalancerSourceRanges: 192.0.2.0/24", true),
+            (&annotated, "ports: []", true),
+            (&annotated, "loadBalancerSourceRanges: [192.0.2.0/24]", false),
+            (&marked, "loadBalancerSourceRanges: [wrong, '2001:db8::/32', ' 192.0.2.7/24']", false),
+            (&marked, "ports: []", false),
+            (&marked, &with_class, false),
+            (&of_other_proxy, only_ipv6, false),
+            ("annotations: {}", only_ipv6, false),
+        ] {
+            let text =
+                format!("{{kind: Service, metadata: {{name: b, {meta}}}, spec: {{type: LoadBalancer, {spec}}}}}");
+            let json = manifest::parse_value(&text).expect("YAML");
+            let found = lines(Kind::Service, &Object::from_json(Kind::Service, json).expect("an object"), &[], &[]);
+            assert_eq!(found.iter().any(|line| line.contains("allow no client")), is_named, "{text}: {found:?}");
         }
     }
 }
