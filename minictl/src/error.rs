@@ -32,33 +32,9 @@ pub enum CliError {
     /// A call to a member of the store failed.
     #[error(transparent)]
     StoreMember(#[from] RemoteError),
-    /// The files of a store and a running member of the store have different contents at the same revision.
-    #[error(
-        "the hash at revision {revision} is {here} here and {there} at {endpoint}: one of them has lost or changed something"
-    )]
-    Differs {
-        /// The member's address.
-        endpoint: String,
-        /// The revision of both hashes.
-        revision: i64,
-        /// The files' hash.
-        here: u32,
-        /// The member's hash.
-        there: u32,
-    },
     /// The cluster on this machine cannot be started or removed.
     #[error(transparent)]
     Local(#[from] LocalError),
-    /// A service of this machine was started, but does not work.
-    #[error("{unit} does not work: {problem}; the end of its log:\n{log}")]
-    Service {
-        /// The name of its systemd unit.
-        unit: String,
-        /// The problem that minictl's last check of the service found.
-        problem: String,
-        /// The last lines of the service's log.
-        log: String,
-    },
     /// This machine could not join the cluster.
     #[error(transparent)]
     Join(#[from] minipod_client::daemon::JoinError),
@@ -95,9 +71,6 @@ pub enum CliError {
     /// Copying files failed.
     #[error(transparent)]
     Transfer(#[from] minipod_transfer::TransferError),
-    /// `cp` left out this many files or directories. It has already printed the reason for each.
-    #[error("{0} of the entries were left out")]
-    LeftOut(usize),
     /// Something that the command waited for did not happen in time.
     #[error("{what} did not happen within {seconds} s; last seen: {last}")]
     Waited {
@@ -108,16 +81,6 @@ pub enum CliError {
         /// The last state that minictl has seen.
         last: String,
     },
-    /// `wait` has reached its time limit.
-    #[error("timed out after {seconds} s: {what} {last}")]
-    TimedOut {
-        /// How long minictl has waited, seconds.
-        seconds: u64,
-        /// The object, such as `pod/web`.
-        what: String,
-        /// The object's state at the end, such as `has no condition Ready`.
-        last: String,
-    },
     /// The object or connection that the command needs is gone.
     #[error("lost {what}: {why}")]
     Lost {
@@ -125,14 +88,6 @@ pub enum CliError {
         what: String,
         /// Why it is gone, such as `it was deleted`.
         why: String,
-    },
-    /// A workload or a Service has no pod that the command could use.
-    #[error("{owner} has no pod")]
-    NoPod {
-        /// The object, such as `deployment/web`.
-        owner: String,
-        /// Its namespace.
-        namespace: String,
     },
     /// The state of the cluster does not allow the command, or the work that it has asked for has failed.
     #[error("{message}")]
@@ -142,6 +97,9 @@ pub enum CliError {
         /// Advice, such as the next command.
         hint: String,
     },
+    /// As `Failed`, for a failure without advice.
+    #[error("{0}")]
+    FailedWithoutHint(String),
     /// A repository of backups cannot be read.
     #[error(transparent)]
     Backup(#[from] minipod_backup::Error),
@@ -245,17 +203,11 @@ impl CliError {
                 silent_node(message).map(|node| format!("see how the node is: minictl describe node {node}"))
             }
             CliError::Client(error) => error.hint().map(str::to_owned),
-            CliError::Service { unit, .. } => Some(format!("systemd keeps trying; follow it: journalctl -f -u {unit}")),
             CliError::Join(minipod_client::daemon::JoinError::Unreachable(_)) => {
                 Some("check that an API server runs, and that this machine reaches its port".to_owned())
             }
             CliError::Manifest { .. } => Some("nothing was sent; correct the file and try again".to_owned()),
-            CliError::NoPod { owner, namespace } => Some(format!(
-                "see the reason: minictl why {owner} -n {namespace}; or wait for one: --pod-running-timeout=1m"
-            )),
-            CliError::Usage { hint, .. } | CliError::Failed { hint, .. } => {
-                Some(hint.clone())
-            }
+            CliError::Usage { hint, .. } | CliError::Failed { hint, .. } => Some(hint.clone()),
             CliError::StoreMember(RemoteError::Connect { .. }) => Some(
                 "the API server serves its store where --store-listen says; without --endpoints minictl asks the API server".to_owned(),
             ),

@@ -85,7 +85,9 @@ pub async fn select(
             (Some(first), _) => Ok(Selection { object, first, others: pods.collect() }),
             (None, _) => {
                 let asleep = sleepers::behind(connection, &object).await.iter().find_map(Sleeper::lack_of_pods);
-                Err(asleep.unwrap_or(CliError::NoPod { owner: name, namespace: connection.namespace.clone() }))
+                let why = format!("minictl why {name} -n {}", connection.namespace);
+                let hint = format!("see the reason: {why}; or wait for one: --pod-running-timeout=1m");
+                Err(asleep.unwrap_or(CliError::failed(format!("{name} has no pod"), hint)))
             }
         };
     }

@@ -251,7 +251,8 @@ impl LeftOutEntries {
 
     /// The result of the command: an error if something was left out.
     fn result(&self) -> Result<(), CliError> {
-        if self.0 == 0 { Ok(()) } else { Err(CliError::LeftOut(self.0)) }
+        let message = format!("{} of the entries were left out", self.0);
+        if self.0 == 0 { Ok(()) } else { Err(CliError::FailedWithoutHint(message)) }
     }
 }
 

@@ -60,7 +60,8 @@ pub async fn run(options: &VerifyArgs) -> Result<(), CliError> {
         ));
     }
     if there.hash != hash {
-        return Err(CliError::Differs { endpoint: endpoint.clone(), revision, here: hash, there: there.hash });
+        let hashes = format!("the hash at revision {revision} is {hash} here and {} at {endpoint}", there.hash);
+        return Err(CliError::FailedWithoutHint(format!("{hashes}: one of them has lost or changed something")));
     }
     print(&format!("equal to {endpoint} at revision {revision}\n"))
 }
