@@ -12,11 +12,19 @@ use crate::error::CliError;
 
 /// Maximum size of the file, bytes. A configuration has only a few lines.
 const MAX_BYTES: u64 = 1 << 20;
+const API_VERSION: &str = "minipod.dev/v1";
+const KIND: &str = "Config";
 
-/// The content of the configuration file.
-#[derive(Debug, Clone, Default, PartialEq, Eq)]
+/// The content of the configuration file. Like Kubernetes' configuration files, it has apiVersion and kind. Users see
+/// the text of `expecting` in serde's error messages.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default, deny_unknown_fields, expecting = "struct File")]
 pub struct ConfigFile {
+    #[serde(rename = "apiVersion")]
+    pub(super) api_version: String,
+    pub(super) kind: String,
     /// Name of the context in use; empty: none.
+    #[serde(rename = "currentContext")]
     pub current: String,
     /// All contexts.
     pub contexts: Vec<Context>,
@@ -39,27 +47,10 @@ pub struct Context {
     pub namespace: String,
 }
 
-/// The format of the file on disk. Like Kubernetes' configuration files, it has apiVersion and kind. Users see this
-/// type's name in serde's error messages.
-#[derive(Serialize, Deserialize)]
-#[serde(deny_unknown_fields)]
-struct File {
-    #[serde(rename = "apiVersion", default = "api_version")]
-    api_version: String,
-    #[serde(default = "kind")]
-    kind: String,
-    #[serde(rename = "currentContext", default)]
-    current: String,
-    #[serde(default)]
-    contexts: Vec<Context>,
-}
-
-fn api_version() -> String {
-    "minipod.dev/v1".to_owned()
-}
-
-fn kind() -> String {
-    "Config".to_owned()
+impl Default for ConfigFile {
+    fn default() -> ConfigFile {
+        ConfigFile { api_version: API_VERSION.into(), kind: KIND.into(), current: String::new(), contexts: Vec::new() }
+    }
 }
 
 impl ConfigFile {
@@ -97,29 +88,20 @@ impl ConfigFile {
         if value.is_null() {
             return Ok(ConfigFile::default());
         }
-        let file: File = serde_json::from_value(value).map_err(|error| {
-            CliError::usage(
-                format!("{}: {error}", path.display()),
-                "start over: minictl config set-context NAME --server URL",
-            )
-        })?;
-        let File { api_version: found_version, kind: found_kind, current, contexts } = file;
-        if found_version != api_version() || found_kind != kind() {
-            let message = format!("{}: found {found_version} {found_kind}, want minipod.dev/v1 Config", path.display());
+        let hint = "start over: minictl config set-context NAME --server URL";
+        let file: ConfigFile = serde_json::from_value(value)
+            .map_err(|error| CliError::usage(format!("{}: {error}", path.display()), hint))?;
+        let ConfigFile { api_version, kind, .. } = &file;
+        if api_version != API_VERSION || kind != KIND {
+            let message = format!("{}: found {api_version} {kind}, want {API_VERSION} {KIND}", path.display());
             return Err(CliError::usage(message, "name another file with --config"));
         }
-        Ok(ConfigFile { current, contexts })
+        Ok(file)
     }
 
     /// The content as YAML.
     pub fn to_yaml(&self) -> String {
-        let file = File {
-            api_version: api_version(),
-            kind: kind(),
-            current: self.current.clone(),
-            contexts: self.contexts.clone(),
-        };
-        manifest::value_to_yaml(serde_json::to_value(file).unwrap_or_default())
+        manifest::value_to_yaml(serde_json::to_value(self).unwrap_or_default())
     }
 
     /// Writes a new file and renames it, so that the configuration file is never half written. `flag` is the value of
@@ -178,6 +160,7 @@ mod tests {
                 },
                 Context { name: "b: #".into(), ..Context::default() },
             ],
+            ..ConfigFile::default()
         };
         let path = Path::new("c.yaml");
         assert_eq!(ConfigFile::parse(&config.to_yaml(), path).unwrap(), config);

@@ -55,7 +55,7 @@ pub struct ConnectionArgs {
 }
 
 /// The API servers and the namespace that a command uses.
-#[derive(Debug)]
+#[derive(Debug, Clone)]
 pub struct Connection {
     /// The client of the API servers.
     pub client: Client,
@@ -133,14 +133,6 @@ fn with_tls(servers: &str) -> String {
     // The client reports a wrong address.
     let Ok(servers) = servers.parse::<minipod_client::Servers>() else { return servers.to_owned() };
     servers.to_string().replace("http://", "https://")
-}
-
-/// Makes a client of API servers. `servers` has their URLs, separated by commas.
-///
-/// # Errors
-/// When a URL is wrong.
-pub fn client(servers: &str) -> Result<Client, ClientError> {
-    Client::new(&Options::servers(servers))
 }
 
 /// The settings of a client with the login of the command line.
@@ -223,13 +215,7 @@ impl Connection {
     /// When the name has control characters.
     pub fn with_field_manager(&self, name: &str) -> Result<Connection, ClientError> {
         let options = Options { field_manager: Some(name.to_owned()), ..self.options.clone() };
-        Ok(Connection {
-            client: Client::new(&options)?,
-            namespace: self.namespace.clone(),
-            has_namespace_flag: self.has_namespace_flag,
-            options,
-            chosen: self.chosen.clone(),
-        })
+        Ok(Connection { client: Client::new(&options)?, options, ..self.clone() })
     }
 
     /// A client of one other API server of the same cluster, at `HOST:PORT`. It uses the same scheme (http or https)
@@ -334,6 +320,7 @@ mod tests {
         let config = ConfigFile {
             current: "one".into(),
             contexts: vec![context("one", "http://one", "n1"), context("two", "http://two", "")],
+            ..ConfigFile::default()
         };
         let args = |server: Option<&str>, context: Option<&str>, namespace: Option<&str>| ConnectionArgs {
             server: server.map(str::to_owned),
@@ -363,7 +350,7 @@ mod tests {
             Some(KubeconfigContext { path: path.into(), context: context.map(str::to_owned) })
         };
         let secure = Context { name: "s".into(), kubeconfig: "/f".into(), ..Context::default() };
-        let config = ConfigFile { current: "s".into(), contexts: vec![secure] };
+        let config = ConfigFile { current: "s".into(), contexts: vec![secure], ..ConfigFile::default() };
         let of_file = |context| ConnectionArgs { kubeconfig: Some("/g".into()), ..args(None, context, None) };
         for (given, variable, servers, expected) in [
             (args(None, None, None), None, None, kubeconfig("/f", None)),

@@ -2,9 +2,10 @@
 //! configuration file.
 
 use clap::Args;
+use minipod_client::{Client, Options};
 
+use crate::connection::ConnectionArgs;
 use crate::connection::config_file::{ConfigFile, Context};
-use crate::connection::{self, ConnectionArgs};
 use crate::console::print;
 use crate::error::CliError;
 
@@ -27,7 +28,7 @@ pub fn run(args: &ConnectionArgs, mut config: ConfigFile, options: &SetContextAr
     };
     if let Some(server) = &args.server {
         // Validates the address now, so that the user does not get the error only from the next command.
-        connection::client(server)?;
+        Client::new(&Options::servers(server))?;
     }
     let is_new = !config.contexts.iter().any(|context| context.name == name);
     if is_new {
