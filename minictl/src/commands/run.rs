@@ -12,7 +12,7 @@ use crate::commands::logs;
 use crate::connection::Connection;
 use crate::console::{print, print_bytes, print_object, print_stderr};
 use crate::containers::streams::{self, AttachOptions};
-use crate::containers::terminal::{self, EndSignals};
+use crate::containers::terminal::EndSignals;
 use crate::error::CliError;
 use crate::{objects, waiting};
 
@@ -96,11 +96,11 @@ pub async fn run(connection: &Connection, options: &RunArgs) -> Result<(), CliEr
         return Ok(());
     }
     // minictl catches signals only with `--rm`, because it then has to delete the pod before it ends.
-    let mut signals = options.rm.then(EndSignals::listen).transpose()?;
+    let mut signals = if options.rm { EndSignals::listen()? } else { EndSignals::default() };
     // It is safe to cancel `show_output` at any point, because nothing resumes it after a signal.
     let outcome = tokio::select! {
         outcome = show_output(connection, options) => outcome,
-        code = terminal::next_signal(signals.as_mut()) => Err(CliError::Exit(code)),
+        code = signals.next() => Err(CliError::Exit(code)),
     };
     if options.rm {
         connection.client.delete::<Pod>(&connection.namespace, &options.name, &Default::default()).await?;

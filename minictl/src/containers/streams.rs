@@ -92,9 +92,9 @@ pub async fn connect(mut process: Exec) -> Result<(), CliError> {
     let (_raw, mut signals) = match process.take_terminal() {
         Some(remote) => {
             tokio::spawn(pass_size(remote));
-            (Some(RawMode::begin()?), Some(EndSignals::listen()?))
+            (Some(RawMode::begin()?), EndSignals::listen()?)
         }
-        None => (None, None),
+        None => (None, EndSignals::default()),
     };
     if let Some(stdin) = process.take_stdin() {
         pass_stdin(stdin);
@@ -103,7 +103,7 @@ pub async fn connect(mut process: Exec) -> Result<(), CliError> {
         // Both arms are cancel safe.
         let output = tokio::select! {
             output = process.next() => output?,
-            code = terminal::next_signal(signals.as_mut()) => return Err(CliError::Exit(code)),
+            code = signals.next() => return Err(CliError::Exit(code)),
         };
         match output {
             ExecOutput::Stdout(data) => print_bytes(&data)?,

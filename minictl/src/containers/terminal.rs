@@ -3,6 +3,7 @@
 
 use std::io;
 use std::sync::{Mutex, Once, PoisonError};
+use std::task::Poll;
 
 use minipod_proto::v1::TerminalSize;
 use rustix::stdio::stdin;
@@ -66,16 +67,13 @@ fn restore() {
 
 /// The size of the terminal. 0 by 0 if it is unknown.
 pub fn size() -> TerminalSize {
-    let size = tcgetwinsize(stdin());
-    size.map_or_else(
-        |_| TerminalSize::default(),
-        |size| TerminalSize { rows: size.ws_row.into(), columns: size.ws_col.into() },
-    )
+    let Ok(size) = tcgetwinsize(stdin()) else { return TerminalSize::default() };
+    TerminalSize { rows: size.ws_row.into(), columns: size.ws_col.into() }
 }
 
-/// Catches the signals that ask a program to end, so that minictl can clean up first.
-#[derive(Debug)]
-pub struct EndSignals([(Signal, i32); 4]);
+/// Catches the signals that ask a program to end, so that minictl can clean up first. The default catches none.
+#[derive(Debug, Default)]
+pub struct EndSignals(Vec<(Signal, i32)>);
 
 impl EndSignals {
     /// Catches the signals from now on: they no longer end minictl by themselves.
@@ -87,28 +85,20 @@ impl EndSignals {
             let failed = |error: io::Error| CliError::usage(format!("listen to signals: {error}"), "leave out -t");
             Ok::<_, CliError>((signal(kind).map_err(failed)?, 128 + kind.as_raw_value()))
         };
-        let (terminate, hangup) = (listen(SignalKind::terminate())?, listen(SignalKind::hangup())?);
-        Ok(Self([terminate, hangup, listen(SignalKind::interrupt())?, listen(SignalKind::quit())?]))
+        let kinds = [SignalKind::terminate(), SignalKind::hangup(), SignalKind::interrupt(), SignalKind::quit()];
+        kinds.into_iter().map(listen).collect::<Result<_, _>>().map(Self)
     }
 
     /// Waits for the next signal. Returns the exit code for it: 128 + the signal's number. Cancel safe.
     pub async fn next(&mut self) -> i32 {
-        let [(a, a_code), (b, b_code), (c, c_code), (d, d_code)] = &mut self.0;
-        tokio::select! {
-            Some(()) = a.recv() => *a_code,
-            Some(()) = b.recv() => *b_code,
-            Some(()) = c.recv() => *c_code,
-            Some(()) = d.recv() => *d_code,
-            else => std::future::pending().await,
-        }
-    }
-}
-
-/// Waits for a signal that asks minictl to end, and returns the exit code for it. Without `signals` it never returns.
-/// Cancel safe.
-pub async fn next_signal(signals: Option<&mut EndSignals>) -> i32 {
-    match signals {
-        Some(signals) => signals.next().await,
-        None => std::future::pending().await,
+        std::future::poll_fn(|context| {
+            for (signal, code) in &mut self.0 {
+                if signal.poll_recv(context) == Poll::Ready(Some(())) {
+                    return Poll::Ready(*code);
+                }
+            }
+            Poll::Pending
+        })
+        .await
     }
 }
