@@ -118,13 +118,6 @@ async fn plan_service(
     object: Object,
     name: &str,
 ) -> Result<Write, CliError> {
-    let wishes = service::ServiceWishes {
-        port: options.port,
-        target_port: options.target_port.as_deref(),
-        protocol: &options.protocol,
-        kind: &options.kind,
-        cluster_ip: options.cluster_ip.as_deref(),
-    };
     if !options.hosts.is_empty() && options.protocol != "TCP" {
         return Err(CliError::usage("a host name leads only to a port of TCP", "leave out --protocol"));
     }
@@ -133,7 +126,7 @@ async fn plan_service(
             let message = format!("{} is a Service already", objects::name(&object));
             return Err(CliError::usage(message, "to give it a host name, add --host shop.example.org"));
         }
-        wishes.check(&object)?;
+        options.check_service(&object)?;
         return Ok(Write::Keep(object));
     }
     let pods = service::ExposedPods::of(kind, &object);
@@ -141,10 +134,10 @@ async fn plan_service(
         && let Some(stored) = if_found(connection.get(Kind::Service, name).await)?
     {
         pods.check_selected_by(&stored)?;
-        wishes.check(&stored)?;
+        options.check_service(&stored)?;
         return Ok(Write::Keep(stored));
     }
-    Ok(Write::Create(pods.new_service(name, &wishes)?))
+    Ok(Write::Create(pods.new_service(name, options)?))
 }
 
 /// Returns the object after the write, and a word for what has happened.
@@ -155,13 +148,10 @@ async fn perform(connection: &Connection, write: Write, dry_run: DryRun) -> Resu
         Write::Update(_) => "configured",
         Write::Keep(_) => "unchanged",
     };
+    let (client, is_sent) = (&connection.client, dry_run != DryRun::Client);
     let object = match write {
-        Write::Create(new) if dry_run != DryRun::Client => {
-            connection.client.create_object(new, dry_run.is_on()).await?
-        }
-        Write::Update(new) if dry_run != DryRun::Client => {
-            connection.client.update_object(new, dry_run.is_on()).await?
-        }
+        Write::Create(new) if is_sent => client.create_object(new, dry_run.is_on()).await?,
+        Write::Update(new) if is_sent => client.update_object(new, dry_run.is_on()).await?,
         Write::Create(object) | Write::Update(object) | Write::Keep(object) => object,
     };
     Ok((object, result))

@@ -11,17 +11,9 @@ use minipod_proto::Kind;
 use minipod_proto::v1::{LabelSelector, Object};
 use serde_json::{Value as Json, json};
 
+use super::ExposeArgs;
 use crate::error::CliError;
 use crate::objects;
-
-/// The options of `expose` that describe the Service.
-pub struct ServiceWishes<'a> {
-    pub port: Option<u16>,
-    pub target_port: Option<&'a str>,
-    pub protocol: &'a str,
-    pub kind: &'a str,
-    pub cluster_ip: Option<&'a str>,
-}
 
 fn spec_of(service: &Object) -> Result<ServiceSpec, CliError> {
     Ok(objects::content::<Service>(service)?.spec)
@@ -31,13 +23,13 @@ fn tcp_ports(spec: &ServiceSpec) -> impl Iterator<Item = &ServicePort> {
     spec.ports.iter().filter(|port| port.protocol == Protocol::TCP)
 }
 
-impl ServiceWishes<'_> {
+impl ExposeArgs {
     fn target(&self) -> Option<Json> {
-        self.target_port.map(|target| target.parse::<u16>().map_or(json!(target), Json::from))
+        self.target_port.as_deref().map(|target| target.parse::<u16>().map_or(json!(target), Json::from))
     }
 
     /// Fails if an existing Service contradicts an option.
-    pub fn check(&self, service: &Object) -> Result<(), CliError> {
+    pub fn check_service(&self, service: &Object) -> Result<(), CliError> {
         let spec = spec_of(service)?;
         let port = tcp_ports(&spec).find(|port| Some(port.port) == self.port.map(i64::from));
         let stored_target = port.map(|port| port.target_port.clone().unwrap_or(IntOrString::Int(port.port)).write());
@@ -46,7 +38,7 @@ impl ServiceWishes<'_> {
             return Err(CliError::failed(message, "the gateway leads only to the endpoints of a Service"));
         } else if self.kind != "ClusterIP" && spec.r#type.as_str() != self.kind {
             "--type"
-        } else if self.cluster_ip.is_some_and(|address| address != spec.cluster_ip) {
+        } else if self.cluster_ip.as_ref().is_some_and(|address| *address != spec.cluster_ip) {
             "--cluster-ip"
         } else if port.is_some() && self.target_port.is_some() && stored_target != self.target() {
             "--target-port"
@@ -118,19 +110,19 @@ impl<'a> ExposedPods<'a> {
         Err(CliError::failed(message, "make another Service for them: --name NAME"))
     }
 
-    pub fn new_service(&self, name: &str, wishes: &ServiceWishes) -> Result<Object, CliError> {
+    pub fn new_service(&self, name: &str, options: &ExposeArgs) -> Result<Object, CliError> {
         let owner = objects::name(self.object);
         if self.selector.is_empty() {
             let message = format!("{owner} has no plain labels by which a Service could select its pods");
             return Err(CliError::usage(message, "give the pods a label, or write the Service as a manifest"));
         }
-        let ports = self.ports(wishes);
-        if ports.is_empty() && wishes.cluster_ip != Some("None") {
+        let ports = self.ports(options);
+        if ports.is_empty() && options.cluster_ip.as_deref() != Some("None") {
             return Err(CliError::usage(format!("the containers of {owner} name no port"), "say which one: --port=80"));
         }
         let meta = self.object.meta();
-        let mut spec = json!({"type": wishes.kind, "selector": self.selector, "ports": ports});
-        if let Some(address) = wishes.cluster_ip {
+        let mut spec = json!({"type": options.kind, "selector": self.selector, "ports": ports});
+        if let Some(address) = options.cluster_ip.as_deref() {
             spec["clusterIP"] = address.into();
         }
         objects::document(&json!({
@@ -141,10 +133,10 @@ impl<'a> ExposedPods<'a> {
         }))
     }
 
-    fn ports(&self, wishes: &ServiceWishes) -> Vec<Json> {
-        if let Some(port) = wishes.port {
-            let target = wishes.target().unwrap_or(port.into());
-            return vec![json!({"port": port, "protocol": wishes.protocol, "targetPort": target})];
+    fn ports(&self, options: &ExposeArgs) -> Vec<Json> {
+        if let Some(port) = options.port {
+            let target = options.target().unwrap_or(port.into());
+            return vec![json!({"port": port, "protocol": options.protocol, "targetPort": target})];
         }
         let containers = elements(&self.template["spec"]["containers"]);
         let declared: Vec<&Json> = containers.iter().flat_map(|container| elements(&container["ports"])).collect();
