@@ -7,7 +7,7 @@ use super::table::Table;
 
 /// An empty table for objects of a kind.
 pub fn table(kind: Kind, columns: Columns<'_>) -> Table {
-    Table::new(&minipod_columns::titles(kind, columns).iter().map(String::as_str).collect::<Vec<_>>())
+    Table::new(&minipod_columns::titles(kind, columns))
 }
 
 #[cfg(test)]

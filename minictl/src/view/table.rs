@@ -13,8 +13,8 @@ pub struct Table {
 
 impl Table {
     /// Creates a table without rows.
-    pub fn new(header: &[&str]) -> Table {
-        let header: Vec<String> = header.iter().map(|&title| title.to_owned()).collect();
+    pub fn new(header: &[impl AsRef<str>]) -> Table {
+        let header: Vec<String> = header.iter().map(|title| title.as_ref().to_owned()).collect();
         let widths = header.iter().map(|title| title.chars().count()).collect();
         Table { header, rows: Vec::new(), widths }
     }

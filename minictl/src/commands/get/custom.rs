@@ -53,9 +53,8 @@ fn print_table(options: &GetArgs, resource: &HttpResource, tables: &[Value]) -> 
     let has_namespace = resource.is_namespaced && options.target.select.all_namespaces;
     let columns = tables.iter().take(1).flat_map(|table| elements(&table["columnDefinitions"])).enumerate();
     let shown: Vec<_> = columns.filter(|(_, column)| column["priority"] == 0 || options.columns().wide).collect();
-    let titles: Vec<String> = shown.iter().map(|(_, column)| text(&column["name"]).to_uppercase()).collect();
-    let titles: Vec<&str> =
-        has_namespace.then_some("NAMESPACE").into_iter().chain(titles.iter().map(String::as_str)).collect();
+    let mut titles = Vec::from_iter(has_namespace.then(|| "NAMESPACE".to_owned()));
+    titles.extend(shown.iter().map(|(_, column)| text(&column["name"]).to_uppercase()));
     let mut table = Table::new(&titles);
     for row in tables.iter().flat_map(|table| elements(&table["rows"])) {
         let namespace = has_namespace.then(|| &row["object"]["metadata"]["namespace"]);

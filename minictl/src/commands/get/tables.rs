@@ -18,9 +18,7 @@ use minipod_columns::jsonpath::{self, Path};
 /// An empty table with the columns for objects of this kind.
 pub fn empty(options: &GetArgs, kind: Kind) -> Table {
     match &options.output {
-        Some(Format::Columns(columns)) => {
-            Table::new(&columns.iter().map(|(title, _)| title.as_str()).collect::<Vec<&str>>())
-        }
+        Some(Format::Columns(columns)) => Table::new(&Vec::from_iter(columns.iter().map(|(title, _)| title))),
         _ => columns::table(kind, options.columns()),
     }
 }

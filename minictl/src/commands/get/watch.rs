@@ -49,8 +49,7 @@ pub async fn run(connection: &Connection, options: &GetArgs, target: &Target) ->
     }
     let mut printer = Printer::new(options, target.kind);
     if !options.watch_only {
-        list.items.iter().try_for_each(|object| printer.add("ADDED", object))?;
-        printer.flush()?;
+        printer.print("ADDED", &list.items)?;
     }
     let mut state = State { revision: list.revision, is_broken: false };
     loop {
@@ -59,8 +58,7 @@ pub async fn run(connection: &Connection, options: &GetArgs, target: &Target) ->
             Err(CliError::Client(error)) if error.is_expired() => {
                 print_stderr!("the watch fell behind: showing everything again");
                 let list = connection.client.list_objects(target.kind, &query).await?;
-                list.items.iter().try_for_each(|object| printer.add("ADDED", object))?;
-                printer.flush()?;
+                printer.print("ADDED", &list.items)?;
                 state.revision = list.revision;
             }
             Err(CliError::Client(error)) if waiting::is_temporary(&error) => {
@@ -103,8 +101,7 @@ async fn follow(
             ChangeKind::Deleted(object) => ("DELETED", object),
             ChangeKind::Bookmark => continue,
         };
-        printer.add(event, object)?;
-        printer.flush()?;
+        printer.print(event, std::slice::from_ref(object))?;
     }
     Ok(())
 }
@@ -149,8 +146,9 @@ impl<'a> Printer<'a> {
         }
     }
 
-    /// Prints the rows that were added.
-    fn flush(&mut self) -> Result<(), CliError> {
+    /// Prints objects that have the same event.
+    fn print(&mut self, event: &str, objects: &[Object]) -> Result<(), CliError> {
+        objects.iter().try_for_each(|object| self.add(event, object))?;
         let rows = self.table.take_rows();
         if rows.is_empty() {
             return Ok(());

@@ -71,6 +71,13 @@ impl Page {
         self.depth -= 1;
     }
 
+    /// As [`Page::within`], for the items of a list. An empty list gets no title.
+    fn list<T>(&mut self, title: &str, items: &[T], add: impl Fn(&mut Page, &T)) {
+        if !items.is_empty() {
+            self.within(title, |page| items.iter().for_each(|item| add(page, item)));
+        }
+    }
+
     fn table(&mut self, table: &Table) {
         for line in table.render(true).lines() {
             let _ = writeln!(self.out, "{}{line}", "  ".repeat(self.depth));
@@ -163,22 +170,16 @@ pub fn pod(pod: &Pod, events: &[Event], now: Time) -> String {
         page.field("Requests", &resources_line(&requests));
     }
     handovers(&mut page, pod);
-    if !spec.init_containers.is_empty() {
-        page.within("Init containers", |page| init_containers(page, pod, now));
-    }
+    page.list("Init containers", &spec.init_containers, |page, init| init_container(page, pod, init, now));
     page.within("Containers", |page| containers(page, &spec.containers, &status.container_statuses, now));
     if !spec.ephemeral_containers.is_empty() {
-        let debug: Vec<Container> = spec.ephemeral_containers.iter().map(|one| one.as_container()).collect();
+        let debug: Vec<Container> = spec.ephemeral_containers.iter().map(|debug| debug.as_container()).collect();
         page.within("Debug containers", |page| containers(page, &debug, &status.ephemeral_container_statuses, now));
     }
     page.conditions(&status.conditions, pod_condition, now);
-    if !spec.volumes.is_empty() {
-        page.within("Volumes", |page| spec.volumes.iter().for_each(|one| page.field(&one.name, &volume(one))));
-    }
+    page.list("Volumes", &spec.volumes, |page, source| page.field(&source.name, &volume(source)));
     page.map("Node selector", &spec.node_selector);
-    if !spec.tolerations.is_empty() {
-        page.within("Tolerations", |page| spec.tolerations.iter().for_each(|one| page.line(&toleration(one))));
-    }
+    page.list("Tolerations", &spec.tolerations, |page, tolerated| page.line(&toleration(tolerated)));
     page.end(events, now)
 }
 
@@ -191,24 +192,20 @@ fn handovers(page: &mut Page, pod: &Pod) {
             lines.push(format!("{} {part}; state: {state}", helpers::title(helper)));
         }
     }
-    if !lines.is_empty() {
-        page.within("Hand-over", |page| lines.iter().for_each(|line| page.line(line)));
-    }
+    page.list("Hand-over", &lines, |page, line| page.line(line));
 }
 
-/// Adds the init containers. Of a helper it adds the version that the status describes, so that the fields agree.
-fn init_containers(page: &mut Page, pod: &Pod, now: Time) {
-    for container in &pod.spec().init_containers {
-        let status = pod.status().init_container_statuses.iter().find(|status| status.name == container.name);
-        let helper = status.map_or_else(|| pod.spec().helper(&container.name), |it| helpers::shown_version(pod, it));
-        page.within(&container.name, |page| {
-            if let Some(helper) = helper {
-                let need = if helper.required { "required" } else { "not required" };
-                page.field("From", &format!("{} ({need})", helpers::origin(helper)));
-            }
-            one_container(page, helper.and_then(|helper| helper.container.as_ref()).unwrap_or(container), status, now);
-        });
-    }
+/// Adds an init container. Of a helper it adds the version that the status describes, so that the fields agree.
+fn init_container(page: &mut Page, pod: &Pod, container: &Container, now: Time) {
+    let status = pod.status().init_container_statuses.iter().find(|status| status.name == container.name);
+    let helper = status.map_or(pod.spec().helper(&container.name), |status| helpers::shown_version(pod, status));
+    page.within(&container.name, |page| {
+        if let Some(helper) = helper {
+            let need = if helper.required { "required" } else { "not required" };
+            page.field("From", &format!("{} ({need})", helpers::origin(helper)));
+        }
+        one_container(page, helper.and_then(|helper| helper.container.as_ref()).unwrap_or(container), status, now);
+    });
 }
 
 fn containers(page: &mut Page, containers: &[Container], statuses: &[ContainerStatus], now: Time) {
@@ -250,16 +247,9 @@ fn one_container(page: &mut Page, container: &Container, status: Option<&Contain
             page.field(name, &probe(is));
         }
     }
-    if !container.env_from.is_empty() {
-        page.within("Environment from", |page| {
-            container.env_from.iter().map(environment_from).for_each(|(name, what)| page.field(&name, &what))
-        });
-    }
-    if !container.env.is_empty() {
-        page.within("Environment", |page| {
-            container.env.iter().for_each(|one| page.field(&one.name, &environment(one)))
-        });
-    }
+    let sources = Vec::from_iter(container.env_from.iter().map(environment_from));
+    page.list("Environment from", &sources, |page, (name, what)| page.field(name, what));
+    page.list("Environment", &container.env, |page, variable| page.field(&variable.name, &environment(variable)));
     for mount in &container.volume_mounts {
         let mode = if mount.read_only { "ro" } else { "rw" };
         page.field("Mount", &format!("{} from {} ({mode})", mount.mount_path, mount.name));
