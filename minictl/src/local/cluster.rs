@@ -146,7 +146,7 @@ impl LocalCluster {
 
     fn start_agent(&mut self, index: usize, logins: &Logins) -> Result<(), LocalError> {
         let slot = self.names()?;
-        let node = self.options.nodes.get(index).ok_or(LocalError::NoSuchNode(index))?.clone();
+        let node = self.options.nodes[index].clone();
         let login = slot.data().join(format!("agent-{index}.conf"));
         logins.write(&login, &User::node(&node.name).name, NODES)?;
         let mut arguments = vec![

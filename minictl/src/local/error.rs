@@ -89,9 +89,6 @@ pub enum LocalError {
     /// The certificates of the cluster could not be made.
     #[error("make the cluster's certificates")]
     Certificates(#[source] Box<dyn std::error::Error + Send + Sync>),
-    /// The cluster has no node with this index.
-    #[error("the cluster has no node number {0}")]
-    NoSuchNode(usize),
     /// The cluster has no daemon with this name.
     #[error("the cluster has no daemon {0:?}")]
     NoSuchDaemon(String),

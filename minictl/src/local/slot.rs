@@ -27,6 +27,8 @@ pub(super) const RUN: &str = "/run/mp";
 const KEPT_FILE: &str = "kept";
 /// The file in a cluster's run directory with the cluster's name, if the cluster has one.
 const NAME_FILE: &str = "name";
+/// The file in a cluster's run directory with the PID and the start time of each daemon.
+const PROCESSES_FILE: &str = "processes";
 /// Directory for logs, the store, and the nodes' images and volumes.
 pub(super) const DATA: &str = "/var/lib/minipod-local";
 
@@ -180,17 +182,9 @@ impl Slot {
         Ok(format!("{first}-{last}"))
     }
 
-    fn processes_file(&self) -> PathBuf {
-        self.run().join("processes")
-    }
-
-    fn kept_file(&self) -> PathBuf {
-        self.run().join(KEPT_FILE)
-    }
-
     /// Writes the PID and start time of a process to a file, so that another process can end it with the cluster.
     pub(super) fn record_pid(&self, pid: u32, start_ticks: u64) -> Result<(), LocalError> {
-        let path = self.processes_file();
+        let path = self.run().join(PROCESSES_FILE);
         let write = |mut file: File| writeln!(file, "{pid} {start_ticks}");
         let file = File::options().create(true).append(true).open(&path);
         file.and_then(write).map_err(LocalError::file("write", path))
@@ -198,7 +192,7 @@ impl Slot {
 
     /// The PID and start time (clock ticks since boot) of each daemon that `record_pid` has recorded.
     pub(super) fn recorded_processes(&self) -> Vec<(u32, u64)> {
-        let text = fs::read_to_string(self.processes_file()).unwrap_or_default();
+        let text = fs::read_to_string(self.run().join(PROCESSES_FILE)).unwrap_or_default();
         let pair = |line: &str| {
             let (pid, start) = line.split_once(' ')?;
             Some((pid.parse().ok()?, start.parse().ok()?))
@@ -214,12 +208,12 @@ impl Slot {
 
     /// Marks the cluster as kept. `server` has the addresses of its API servers.
     pub(super) fn keep(&self, server: &str) -> Result<(), LocalError> {
-        let path = self.kept_file();
+        let path = self.run().join(KEPT_FILE);
         fs::write(&path, server).map_err(LocalError::file("write", path))
     }
 
     pub(super) fn is_kept(&self) -> bool {
-        self.kept_file().exists()
+        self.run().join(KEPT_FILE).exists()
     }
 }
 
