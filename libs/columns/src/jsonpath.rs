@@ -82,17 +82,13 @@ impl Template {
         if !text.contains('{') && text.starts_with(['.', '$', '[']) {
             return Ok(Self(vec![Part::Value(Path::parse(text)?)]));
         }
-        // A stack. The first entry has the parts outside of all ranges. Each open range has an additional entry.
-        let mut open: Vec<(Path, Vec<Part>)> = vec![(Path::default(), Vec::new())];
-        let add = |open: &mut Vec<(Path, Vec<Part>)>, part| {
-            if let Some((_, parts)) = open.last_mut() {
-                parts.push(part);
-            }
-        };
+        // Each open range has its path, and the parts that stand before the range.
+        let mut open: Vec<(Path, Vec<Part>)> = Vec::new();
+        let mut parts = Vec::new();
         let mut rest = text;
         while let Some((before, after)) = rest.split_once('{') {
             if !before.is_empty() {
-                add(&mut open, Part::Text(before.to_owned()));
+                parts.push(Part::Text(before.to_owned()));
             }
             let mut reader = Reader { text: after, depth: 0 };
             loop {
@@ -102,31 +98,27 @@ impl Template {
                 } else if reader.text.is_empty() {
                     return Err(format!("{{{after}: the brace is not closed"));
                 } else if reader.text.starts_with(['"', '\'']) {
-                    add(&mut open, Part::Text(reader.quoted()?));
+                    parts.push(Part::Text(reader.quoted()?));
                 } else if reader.word("range") {
                     reader.skip_blanks();
-                    if open.len() > MAX_DEPTH {
+                    if open.len() >= MAX_DEPTH {
                         return Err(format!("more than {MAX_DEPTH} ranges in each other"));
                     }
-                    open.push((reader.path()?, Vec::new()));
+                    open.push((reader.path()?, std::mem::take(&mut parts)));
                 } else if reader.word("end") {
-                    match open.pop() {
-                        Some((path, parts)) if !open.is_empty() => add(&mut open, Part::Range(path, parts)),
-                        _ => return Err("{end} without a {range}".to_owned()),
-                    }
+                    let (path, outer) = open.pop().ok_or("{end} without a {range}")?;
+                    let inner = std::mem::replace(&mut parts, outer);
+                    parts.push(Part::Range(path, inner));
                 } else {
-                    add(&mut open, Part::Value(reader.path()?));
+                    parts.push(Part::Value(reader.path()?));
                 }
             }
             rest = reader.text;
         }
         if !rest.is_empty() {
-            add(&mut open, Part::Text(rest.to_owned()));
+            parts.push(Part::Text(rest.to_owned()));
         }
-        match (open.pop(), open.is_empty()) {
-            (Some((_, parts)), true) => Ok(Self(parts)),
-            _ => Err("a {range} has no {end}".to_owned()),
-        }
+        if open.is_empty() { Ok(Self(parts)) } else { Err("a {range} has no {end}".to_owned()) }
     }
 
     /// Renders the template: replaces each path with the values that it finds in `object`.
@@ -409,10 +401,7 @@ impl Reader<'_> {
         let left = self.operand()?;
         self.skip_blanks();
         let relation = RELATIONS.into_iter().find(|(sign, _)| self.take(sign));
-        let relation = match relation {
-            Some((_, relation)) => Some((relation, self.operand()?)),
-            None => None,
-        };
+        let relation = relation.map(|(_, relation)| self.operand().map(|right| (relation, right))).transpose()?;
         self.expect(")")?;
         Ok(Step::Filter(left, relation))
     }

@@ -141,7 +141,7 @@ pub fn row(object: &Object, columns: Columns<'_>, now: Time) -> Vec<String> {
         Some(object::Kind::Node(node)) => {
             cells.extend([name, node_status(node)]);
             cells.extend(columns.api_servers.map(|servers| roles(node, servers)));
-            cells.extend([old, or_none(&node_info(node, |info| &info.kubelet_version))]);
+            cells.extend([old, or_none(node.status().node_info.as_ref().map_or("", |info| &info.kubelet_version))]);
             node_wide(node)
         }
         Some(object::Kind::Namespace(namespace)) => {
@@ -251,19 +251,16 @@ fn roles(node: &Node, api_servers: &[String]) -> String {
     or_none(&roles.into_iter().filter(|role| !role.is_empty()).collect::<Vec<_>>().join(","))
 }
 
-fn node_info(node: &Node, field: impl Fn(&minipod_proto::v1::NodeSystemInfo) -> &String) -> String {
-    node.status().node_info.as_ref().map(|info| field(info).clone()).unwrap_or_default()
-}
-
 fn node_wide(node: &Node) -> Vec<String> {
     let allocatable = |resource: &str| or_none(node.status().allocatable.get(resource).map_or("", String::as_str));
+    let info = node.status().node_info.clone().unwrap_or_default();
     vec![
         or_none(node.address("InternalIP").unwrap_or_default()),
         or_none(&node.spec().pod_cidr),
         allocatable("cpu"),
         allocatable("memory"),
-        or_none(&node_info(node, |info| &info.os_image)),
-        or_none(&node_info(node, |info| &info.kernel_version)),
+        or_none(&info.os_image),
+        or_none(&info.kernel_version),
     ]
 }
 

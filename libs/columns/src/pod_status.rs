@@ -43,13 +43,10 @@ pub fn summary(pod: &Pod) -> Summary {
     let mut summary = Summary {
         ready: 0,
         total: spec.containers.len() + sidecars,
-        status: status.phase.clone(),
+        status: if status.phase.is_empty() { "Pending" } else { &status.phase }.to_owned(),
         restarts: 0,
         last_restart: None,
     };
-    if summary.status.is_empty() {
-        summary.status = "Pending".to_owned();
-    }
     if !status.reason.is_empty() {
         summary.status.clone_from(&status.reason);
     }
@@ -120,15 +117,10 @@ fn init_containers(pod: &Pod, summary: &mut Summary) -> bool {
     }
     // Until all init containers are done, their restarts count for the pod. Afterwards only the restarts of the
     // sidecars count.
-    summary.restarts = if word.is_some() { restarts } else { sidecar_restarts };
-    let initializing = word.is_some();
-    if let Some(word) = word {
-        if pod.condition_true("Initialized") {
-            summary.restarts = sidecar_restarts;
-        }
-        summary.status = word;
-    }
-    initializing
+    summary.restarts = if word.is_some() && !pod.condition_true("Initialized") { restarts } else { sidecar_restarts };
+    let Some(word) = word else { return false };
+    summary.status = word;
+    true
 }
 
 /// Whether the app containers wait until this helper has started.
