@@ -52,7 +52,7 @@ pub struct Target {
 impl Target {
     /// Warns if minipod does not act on objects of this kind.
     pub fn warn_if_idle(&self) {
-        if let Some(warning) = minipod_columns::warning(self.kind) {
+        if let Some(warning) = self.kind.idle_warning() {
             print_warning!("{warning}");
         }
     }

@@ -237,11 +237,8 @@ impl Drain<'_> {
 
     /// Reports the evicted pods that are no longer among `pods`.
     fn report_gone(&mut self, pods: &[Pod]) -> Result<(), CliError> {
-        let is_there = |uid: &String| pods.iter().any(|pod| pod.uid() == uid);
-        let (there, gone): (BTreeMap<_, _>, BTreeMap<_, _>) =
-            std::mem::take(&mut self.ending).into_iter().partition(|(uid, _)| is_there(uid));
-        self.ending = there;
-        gone.values().try_for_each(|key| print(&format!("pod {:?} gone\n", text::line(key))))
+        let mut gone = self.ending.extract_if(.., |uid, _| pods.iter().all(|pod| pod.uid() != uid));
+        gone.try_for_each(|(_, key)| print(&format!("pod {:?} gone\n", text::line(&key))))
     }
 
     /// Prints why pods are still there, but not the same reason twice in a row.

@@ -107,11 +107,6 @@ pub fn node_login(options: &OptionsFile) -> PathBuf {
     options.flag("--kubeconfig").map_or_else(|| options.agent_data_dir().join("node.conf"), PathBuf::from)
 }
 
-/// A client with the login of a kubeconfig file.
-pub fn client_of(login: &Path) -> Result<Client, String> {
-    client_at(login, &[]).map_err(|error| error.sentence())
-}
-
 /// A client of this machine's API server alone. `login` is its `admin.conf`, which names that server first.
 pub fn own_server(login: &Path) -> Result<Client, CliError> {
     let all = client_at(login, &[])?;
@@ -145,7 +140,8 @@ pub async fn join_as_node(token: &JoinToken, machine: &MachineArgs) -> Result<St
     options.save()?;
     Service::Agent.start()?;
     let is_ready = async || {
-        let node: Node = client_of(&login)?.get("", &name).await.map_err(|error| error.to_string())?;
+        let client = client_at(&login, &[]).map_err(|error| error.sentence())?;
+        let node: Node = client.get("", &name).await.map_err(|error| error.to_string())?;
         let why = node.condition("Ready").map_or("it has not reported yet", |ready| &ready.message);
         if node.is_ready() { Ok(()) } else { Err(format!("node {name} is not ready: {why}")) }
     };

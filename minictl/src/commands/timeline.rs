@@ -27,11 +27,10 @@ pub async fn run(connection: &Connection, options: &TimelineArgs) -> Result<(), 
     let pod: Pod = connection.client.get(&connection.namespace, name).await?;
     let request = TimelineRequest { namespace: pod.namespace().into(), pod: name.into(), uid: pod.uid().into() };
     let recorded = match connection.client.timeline(request).await {
-        Ok(recorded) => recorded,
         Err(ClientError::Unsupported { .. }) => {
             Timeline { node_problem: "the API server is too old to ask the node".into(), ..Timeline::default() }
         }
-        Err(error) => return Err(error.into()),
+        answer => answer?,
     };
     if let Some(note) = timeline::note(&pod, &recorded) {
         print_note!("{note}");

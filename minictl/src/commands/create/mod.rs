@@ -117,16 +117,12 @@ pub async fn run(connection: &Connection, options: &CreateArgs) -> Result<(), Cl
             };
             match (created, if_name_is_taken) {
                 (Ok(created), _) => printer.print(&created)?,
-                (Err(error), Some(sent)) if is_name_taken(&error) => printer.print(&sent)?,
+                (Err(CliError::Client(error)), Some(sent)) if error.is_already_exists() => printer.print(&sent)?,
                 (Err(error), _) => errors.push(error),
             }
         }
     }
     console::report_all(errors, all)
-}
-
-fn is_name_taken(error: &CliError) -> bool {
-    matches!(error, CliError::Client(error) if error.is_already_exists())
 }
 
 async fn create_custom(

@@ -39,11 +39,6 @@ fn security_context(profile: Profile, is_on_node: bool) -> SecurityContext {
     }
 }
 
-fn image(options: &DebugArgs) -> Result<String, CliError> {
-    let missing = || CliError::usage("the new container has no image", "name one: --image=IMAGE");
-    options.image.clone().ok_or_else(missing)
-}
-
 /// A debug container for a running pod.
 pub fn ephemeral(options: &DebugArgs, name: &str) -> Result<EphemeralContainer, CliError> {
     let made = container(options, name, false)?;
@@ -63,9 +58,10 @@ pub fn ephemeral(options: &DebugArgs, name: &str) -> Result<EphemeralContainer, 
 
 /// The container that the options describe.
 fn container(options: &DebugArgs, name: &str, is_on_node: bool) -> Result<Container, CliError> {
+    let no_image = || CliError::usage("the new container has no image", "name one: --image=IMAGE");
     Ok(Container {
         name: name.to_owned(),
-        image: image(options)?,
+        image: options.image.clone().ok_or_else(no_image)?,
         image_pull_policy: options.image_pull_policy.clone(),
         command: options.command.clone(),
         env: environment(&options.env)?,

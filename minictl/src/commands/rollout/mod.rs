@@ -1,7 +1,6 @@
 //! `rollout`: follows and steers the update of a Deployment, a StatefulSet, a DaemonSet or a Sidecar.
 
 mod revisions;
-mod sidecar_undo;
 mod status;
 
 use std::time::Duration;

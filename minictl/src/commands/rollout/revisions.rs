@@ -8,7 +8,7 @@ use minipod_proto::sidecars::Sidecar;
 use minipod_proto::v1::Object;
 use serde_json::{Value as Json, json};
 
-use super::{KINDS, check_not_paused, sidecar_undo};
+use super::{KINDS, check_not_paused};
 use crate::connection::Connection;
 use crate::console::{print, print_note};
 use crate::error::CliError;
@@ -103,7 +103,7 @@ pub async fn undo(connection: &Connection, workload: &OneObjectArgs, wanted: Opt
     let update = async || {
         let mut json = objects::json(&workload.get(connection, &KINDS).await?.1);
         match sidecar {
-            Some(_) => sidecar_undo::set_template(&mut json["spec"], &found.template),
+            Some(_) => set_sidecar_template(&mut json["spec"], &found.template),
             None => json["spec"]["template"] = found.template.clone(),
         }
         objects::remove_field(&mut json, &["metadata", "annotations", CAUSE]);
@@ -119,4 +119,13 @@ pub async fn undo(connection: &Connection, workload: &OneObjectArgs, wanted: Opt
         print_note!("{name} stays paused until: minictl rollout resume {}", view::sidecar::argument(&paused));
     }
     print(&format!("{name} rolled back to revision {}\n", found.number))
+}
+
+/// Overwrites the fields of a spec with those of a serialized `Template`, which has the empty fields too. The other
+/// fields of the spec stay, even those that this minictl does not know.
+fn set_sidecar_template(spec: &mut Json, template: &Json) {
+    if let (Json::Object(spec), Json::Object(template)) = (spec, template) {
+        spec.extend(template.clone());
+        spec.retain(|_, value| !value.is_null());
+    }
 }

@@ -42,11 +42,8 @@ impl StoreReport {
                 // The member itself has answered, so an earlier problem in reaching it does not matter.
                 (known.status, known.problem) = (member.status, member.problem);
             }
-            Some(known) => {
-                if known.problem.is_empty() && known.status.is_none() {
-                    known.problem = member.problem;
-                }
-            }
+            Some(known) if known.status.is_none() && known.problem.is_empty() => known.problem = member.problem,
+            Some(_) => {}
             None => self.members.push(member),
         }
     }
