@@ -83,8 +83,10 @@ def probe(resource, name, path):
         is_constant = key not in COMPUTED + ["metadata"] * (not path) + ["resourceVersion", "labels"]
         if empty.get(key) is not None and is_constant and name.split(".")[-1] + "." + key not in LEFT_OUT:
             words.append("default=" + json.dumps({} if message_of(field) else empty[key], separators=(",", ":")))
-        if "enum" in field.get("items", field):
-            words.append("enum=" + ",".join(field.get("items", field)["enum"]))
+        allowed = ",".join(field.get("items", field).get("enum", []))
+        # A space would end the word. `src/validation` checks such values, as the usages of a key.
+        if allowed and " " not in allowed:
+            words.append("enum=" + allowed)
         if message_of(field):
             step = [0] if "items" in field else ["a"] if "additionalProperties" in field else []
             probe(resource, message_of(field), path + [key] + step)

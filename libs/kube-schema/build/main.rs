@@ -2,6 +2,9 @@
 //! message, and one for each of its fields. `texts.txt` has the description of each of these lines, as a JSON string.
 
 mod definitions;
+#[path = "../src/facts.rs"]
+#[allow(dead_code, reason = "the build only checks the words of the facts")]
+mod facts;
 
 use std::collections::HashMap;
 use std::fmt::Write as _;
@@ -14,6 +17,9 @@ use prost_types::FileDescriptorProto;
 fn main() -> Result<(), Failure> {
     println!("cargo::rerun-if-changed=build");
     println!("cargo::rerun-if-changed=own");
+    for line in facts::FACTS.lines() {
+        facts::read_facts(line);
+    }
     let out = PathBuf::from(env::var("OUT_DIR")?);
     let (mut table, mut texts) = (String::new(), String::new());
     for file in definitions::files(&out)? {

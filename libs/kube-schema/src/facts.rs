@@ -1,4 +1,9 @@
-//! Reads the lines of `facts.txt`. The build script of minipod-api-types has this module too.
+//! Reads the lines of `facts.txt`. The build scripts of this crate and of minipod-api-types have this module too.
+
+/// `facts.py` learns only from stored objects. So `request-facts.txt` lists the fields that are pointers in Go, in the
+/// bodies that are never stored.
+pub(crate) static FACTS: &str =
+    concat!(include_str!("../facts.txt"), include_str!("../request-facts.txt"), include_str!("../own/facts.txt"));
 
 /// A field's line in `facts.txt`.
 #[derive(Debug, Clone, Copy, Default)]
@@ -13,15 +18,21 @@ pub(crate) struct FieldFacts {
 }
 
 /// The names of the message and of the field, and the facts.
+///
+/// # Panics
+/// When the line has an unknown word. The build script reads all lines, so such a word fails the build.
 pub(crate) fn read_facts(line: &'static str) -> ((&'static str, &'static str), FieldFacts) {
     let (mut words, mut facts) = (line.split(' '), FieldFacts::default());
     let names = (words.next().unwrap_or_default(), words.next().unwrap_or_default());
     for word in words {
-        match word.split_once('=').unwrap_or((word, "")) {
-            ("required", _) => facts.is_required = true,
-            ("zero", _) => facts.keeps_zero = true,
-            ("default", value) => facts.default = value,
-            (_, values) => facts.allowed = values,
+        match word.split_once('=') {
+            None if word == "required" => facts.is_required = true,
+            None if word == "zero" => facts.keeps_zero = true,
+            Some(("default", value)) => facts.default = value,
+            Some(("enum", values)) => facts.allowed = values,
+            _ => {
+                panic!("facts.txt: found {word:?} in the line {line:?}: want required, zero, default=JSON or enum=A,B")
+            }
         }
     }
     (names, facts)
@@ -30,4 +41,23 @@ pub(crate) fn read_facts(line: &'static str) -> ((&'static str, &'static str), F
 /// `facts.txt` names a message by the last three parts of its name, such as `core.v1.Pod`.
 pub(crate) fn name_in_facts(message: &str) -> &str {
     message.rmatch_indices('.').nth(2).map_or(message, |(dot, _)| &message[dot + 1..])
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_unknown_word_is_refused_with_its_line_and_the_right_words() {
+        let (names, facts) = read_facts("minipod.v1.Plan phase required zero default=1 enum=A,B");
+        assert_eq!(names, ("minipod.v1.Plan", "phase"));
+        assert_eq!((facts.is_required, facts.keeps_zero, facts.default, facts.allowed), (true, true, "1", "A,B"));
+        for word in ["requried", "defualt=1", "default", "enum", "zero=true", ""] {
+            let line: &'static str = format!("minipod.v1.Plan phase zero {word}").leak();
+            let refusal = std::panic::catch_unwind(|| read_facts(line)).expect_err(line);
+            let wanted = "want required, zero, default=JSON or enum=A,B";
+            let message = format!("facts.txt: found {word:?} in the line {line:?}: {wanted}");
+            assert_eq!(refusal.downcast_ref::<String>(), Some(&message));
+        }
+    }
 }

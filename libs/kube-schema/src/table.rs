@@ -6,15 +6,11 @@ use std::sync::LazyLock;
 
 use minipod_proto::pod_defaults;
 
-use crate::facts::{FieldFacts, name_in_facts, read_facts};
+use crate::facts::{FACTS, FieldFacts, name_in_facts, read_facts};
 use crate::json_names::{INLINE, RENAMED};
 
 static TABLE: &str = include_str!(concat!(env!("OUT_DIR"), "/table.txt"));
 static TEXTS: &str = include_str!(concat!(env!("OUT_DIR"), "/texts.txt"));
-/// `facts.py` learns only from stored objects. So `request-facts.txt` lists the fields that are pointers in Go, in the
-/// bodies that are never stored.
-static FACTS: &str =
-    concat!(include_str!("../facts.txt"), include_str!("../request-facts.txt"), include_str!("../own/facts.txt"));
 static MESSAGES: LazyLock<HashMap<&str, Message>> = LazyLock::new(read);
 
 /// The name of the message of `metadata`.
