@@ -33,10 +33,12 @@ pub fn apply(message: &'static Message, object: Json, patch: Json) -> Result<Jso
 
 /// The patched object; `None` if the patch deletes it. `message` is `None` for a map with arbitrary keys.
 fn merge_object(message: Option<&'static Message>, old: Json, mut patch: Object) -> Result<Option<Json>, String> {
-    let mut object = match (directive(&mut patch)?, old) {
-        (Directive::Delete, _) => return Ok(None),
-        (Directive::Merge, Json::Object(object)) => object,
-        _ => Object::new(),
+    let directive = patch.swap_remove(PATCH).unwrap_or_else(|| "merge".into());
+    let mut object = match (directive.as_str(), old) {
+        (Some("delete"), _) => return Ok(None),
+        (Some("merge"), Json::Object(object)) => object,
+        (Some("merge" | "replace"), _) => Object::new(),
+        _ => return Err(format!("{PATCH}: want merge, replace or delete")),
     };
     if let Some(kept) = patch.swap_remove(RETAIN_KEYS) {
         let kept: HashSet<&str> = list(&kept, RETAIN_KEYS)?.iter().filter_map(Json::as_str).collect();
@@ -47,11 +49,9 @@ fn merge_object(message: Option<&'static Message>, old: Json, mut patch: Object)
     for (name, values) in &directives {
         if let Some(name) = name.strip_prefix(DELETE_VALUES) {
             let deleted: HashSet<&Json> = list(values, name)?.iter().collect();
-            object
-                .get_mut(name)
-                .and_then(Json::as_array_mut)
-                .into_iter()
-                .for_each(|list| list.retain(|one| !deleted.contains(one)));
+            if let Some(Json::Array(list)) = object.get_mut(name) {
+                list.retain(|value| !deleted.contains(value));
+            }
         } else if let Some(name) = name.strip_prefix(ORDER) {
             // A patch may change only the order. Add an empty change, so that `merge_list` still runs for this list.
             if object.contains_key(name) && message.and_then(|message| message.field(name)).is_some_and(is_merged) {
@@ -138,22 +138,6 @@ fn ordered(mut elements: Vec<Option<Json>>, old_count: usize, named: Vec<usize>)
     }
     all.extend(others.map(|(_, other)| other));
     all
-}
-
-enum Directive {
-    Merge,
-    Replace,
-    Delete,
-}
-
-/// Removes the key [`PATCH`] from an object of the patch, and parses its value.
-fn directive(patch: &mut Object) -> Result<Directive, String> {
-    match patch.swap_remove(PATCH).as_ref().map(Json::as_str) {
-        None | Some(Some("merge")) => Ok(Directive::Merge),
-        Some(Some("replace")) => Ok(Directive::Replace),
-        Some(Some("delete")) => Ok(Directive::Delete),
-        Some(_) => Err(format!("{PATCH}: want merge, replace or delete")),
-    }
 }
 
 fn list<'a>(value: &'a Json, name: &str) -> Result<&'a Vec<Json>, String> {

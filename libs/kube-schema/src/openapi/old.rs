@@ -109,19 +109,13 @@ pub fn to_protobuf(document: &Json) -> Vec<u8> {
         field(8, &field(1, &field(2, &field(3, &query))))
     };
     let path = |item: &Json| {
-        let operations = [("get", 2), ("put", 3), ("post", 4), ("patch", 8)].into_iter();
-        let operations =
-            operations.filter_map(|(method, number)| Some((item.get(method)?, number))).flat_map(|(one, number)| {
-                field(
-                    number,
-                    &elements(&one["parameters"])
-                        .iter()
-                        .flat_map(parameter)
-                        .chain(extensions(13, one))
-                        .collect::<Vec<_>>(),
-                )
-            });
-        operations.collect()
+        let mut bytes = Vec::new();
+        for (method, number) in [("get", 2), ("put", 3), ("post", 4), ("patch", 8)] {
+            let Some(operation) = item.get(method) else { continue };
+            let parameters: Vec<u8> = elements(&operation["parameters"]).iter().flat_map(parameter).collect();
+            bytes.extend(field(number, &[parameters, extensions(13, operation)].concat()));
+        }
+        bytes
     };
     let info = [string(1, &document["info"]["title"]), string(2, &document["info"]["version"])].concat();
     let (paths, definitions) = (named(2, &document["paths"], path), named(1, &document["definitions"], encode_schema));
