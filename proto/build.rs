@@ -323,15 +323,12 @@ fn serde_attribute(message: &DescriptorProto, field: &FieldDescriptorProto) -> S
     if (message.name(), field.name()) == ("PersistentVolumeClaimTemplate", "spec") {
         parts.push(r#"deserialize_with = "crate::claim_class::template_spec""#.to_owned());
     }
-    let with = match (&shape.kind, shape.quantity, shape.map) {
-        (_, true, true) => Some("crate::json::quantity_map"),
-        (_, true, false) => Some("crate::json::quantity"),
-        (Type::Bytes, _, true) => Some("crate::json::bytes_map"),
+    match (shape.kind, shape.quantity, shape.map) {
+        (_, true, true) => parts.push(r#"deserialize_with = "crate::json::quantity_map""#.to_owned()),
+        (_, true, false) => parts.push(r#"deserialize_with = "crate::json::quantity""#.to_owned()),
+        (Type::Bytes, _, true) => parts.push(r#"with = "crate::json::bytes_map""#.to_owned()),
         (Type::Bytes, _, false) => fail(&format!("no JSON form for bytes field {}", field.name())),
-        _ => None,
-    };
-    if let Some(with) = with {
-        parts.push(format!("with = \"{with}\""));
+        _ => {}
     }
     format!("#[serde({})]", parts.join(", "))
 }

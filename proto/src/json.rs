@@ -1,40 +1,26 @@
 //! Functions that serde calls for the generated types. `build.rs` names them in the types' serde attributes.
 
+use std::collections::BTreeMap;
+
+use serde::{Deserialize, Deserializer};
+
+use crate::quantity::canonical;
+
 /// Whether a number is zero. JSON leaves out such numbers.
 pub(crate) fn is_zero<T: Default + PartialEq>(value: &T) -> bool {
     *value == T::default()
 }
 
-/// Serializes a quantity as text. Deserializing converts it to the canonical form. The input may also be a plain
-/// number. Text that is not a quantity stays as it is, and validation reports it.
-pub(crate) mod quantity {
-    use serde::{Deserialize, Deserializer, Serializer};
-
-    pub(crate) fn serialize<S: Serializer>(value: &str, serializer: S) -> Result<S::Ok, S::Error> {
-        serializer.serialize_str(value)
-    }
-
-    pub(crate) fn deserialize<'de, D: Deserializer<'de>>(deserializer: D) -> Result<String, D::Error> {
-        super::QuantityText::deserialize(deserializer).map(|text| text.0)
-    }
+/// Reads a quantity, and converts it to the canonical form. The input may also be a plain number. Text that is not a
+/// quantity stays as it is, and validation reports it.
+pub(crate) fn quantity<'de, D: Deserializer<'de>>(deserializer: D) -> Result<String, D::Error> {
+    QuantityText::deserialize(deserializer).map(|text| text.0)
 }
 
 /// Like `quantity`, for a map from resource names to quantities.
-pub(crate) mod quantity_map {
-    use std::collections::BTreeMap;
-
-    use serde::{Deserialize, Deserializer, Serialize, Serializer};
-
-    pub(crate) fn serialize<S: Serializer>(value: &BTreeMap<String, String>, serializer: S) -> Result<S::Ok, S::Error> {
-        value.serialize(serializer)
-    }
-
-    pub(crate) fn deserialize<'de, D: Deserializer<'de>>(
-        deserializer: D,
-    ) -> Result<BTreeMap<String, String>, D::Error> {
-        let map = BTreeMap::<String, super::QuantityText>::deserialize(deserializer)?;
-        Ok(map.into_iter().map(|(name, text)| (name, text.0)).collect())
-    }
+pub(crate) fn quantity_map<'de, D: Deserializer<'de>>(deserializer: D) -> Result<BTreeMap<String, String>, D::Error> {
+    let map = BTreeMap::<String, QuantityText>::deserialize(deserializer)?;
+    Ok(map.into_iter().map(|(name, text)| (name, text.0)).collect())
 }
 
 /// Serializes and deserializes a map whose byte values are written as base64 (RFC 4648, with padding).
@@ -58,12 +44,10 @@ pub(crate) mod bytes_map {
     }
 }
 
-use crate::quantity::canonical;
-
 struct QuantityText(String);
 
-impl<'de> serde::Deserialize<'de> for QuantityText {
-    fn deserialize<D: serde::Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+impl<'de> Deserialize<'de> for QuantityText {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
         struct Visitor;
         impl serde::de::Visitor<'_> for Visitor {
             type Value = QuantityText;
