@@ -7,12 +7,12 @@ use std::collections::BTreeMap;
 
 use crate::{
     Kind, apparmor, claims,
-    pod_defaults::SetDefaults,
+    pod_defaults::{SetDefaults, SetIfUnset},
     quantity::Quantity,
     resources::{CPU, MEMORY, amount_text},
     v1::{
-        Container, ContainerPort, DownwardApiVolumeFile, EnvVar, EphemeralContainer, HttpGetAction, Namespace,
-        NamespaceStatus, NodeStatus, Object, Pod, PodSpec, Probe, ResourceRequirements, Secret, Volume, object,
+        Container, ContainerPort, DownwardApiVolumeFile, EnvVar, EphemeralContainer, Namespace, NamespaceStatus,
+        NodeStatus, Object, Pod, PodSpec, Probe, ResourceRequirements, Secret, Volume, object,
     },
 };
 
@@ -29,14 +29,14 @@ pub fn apply(object: &mut Object) {
     if object.kind_of().is_some_and(|kind| kind.namespaced() && kind != Kind::Custom)
         && let Some(meta) = object.meta_mut()
     {
-        set_if_empty(&mut meta.namespace, NAMESPACE);
+        meta.namespace.set_if_unset(NAMESPACE);
     }
     match &mut object.kind {
         Some(object::Kind::Pod(pod)) => apply_pod(pod),
         Some(object::Kind::Secret(secret)) => apply_secret(secret),
         Some(object::Kind::Namespace(namespace)) => {
             let status = namespace.status.get_or_insert_with(NamespaceStatus::default);
-            set_if_empty(&mut status.phase, "Active");
+            status.phase.set_if_unset("Active");
             label_namespace(namespace);
         }
         Some(object::Kind::Node(node)) => {
@@ -44,8 +44,8 @@ pub fn apply(object: &mut Object) {
                 apply_node_status(status);
             }
         }
-        Some(object::Kind::PriorityClass(class)) => set_if_empty(&mut class.preemption_policy, "PreemptLowerPriority"),
-        Some(object::Kind::Event(event)) => set_if_empty(&mut event.r#type, "Normal"),
+        Some(object::Kind::PriorityClass(class)) => class.preemption_policy.set_if_unset("PreemptLowerPriority"),
+        Some(object::Kind::Event(event)) => event.r#type.set_if_unset("Normal"),
         Some(object::Kind::PersistentVolumeClaim(claim)) => claims::set_defaults(claim),
         Some(object::Kind::ConfigMap(_) | object::Kind::PodDisruptionBudget(_) | object::Kind::Document(_)) | None => {}
     }
@@ -59,17 +59,11 @@ pub fn label_namespace(namespace: &mut Namespace) {
     }
 }
 
-fn set_if_empty(field: &mut String, value: &str) {
-    if field.is_empty() {
-        value.clone_into(field);
-    }
-}
-
 fn apply_secret(secret: &mut Secret) {
     for (key, text) in std::mem::take(&mut secret.string_data) {
         secret.data.insert(key, text.into());
     }
-    set_if_empty(&mut secret.r#type, "Opaque");
+    secret.r#type.set_if_unset("Opaque");
 }
 
 /// Pods may use all of a node's capacity, unless the node states a smaller allocatable amount.
@@ -100,8 +94,8 @@ fn apply_pod(pod: &mut Pod) {
     spec.ephemeral_containers.iter_mut().for_each(ephemeral);
     pod_level_requests(spec);
     for constraint in &mut spec.topology_spread_constraints {
-        set_if_empty(&mut constraint.node_affinity_policy, "Honor");
-        set_if_empty(&mut constraint.node_taints_policy, "Ignore");
+        constraint.node_affinity_policy.set_if_unset("Honor");
+        constraint.node_taints_policy.set_if_unset("Ignore");
     }
 }
 
@@ -161,7 +155,7 @@ fn requests_from_limits(resources: &mut ResourceRequirements) {
 /// Fills in the defaults of a debug container. It has no ports, probes, resources or hooks, so it needs no defaults for
 /// these.
 fn ephemeral(debug: &mut EphemeralContainer) {
-    set_if_empty(&mut debug.image_pull_policy, pull_policy(&debug.image));
+    debug.image_pull_policy.set_if_unset(pull_policy(&debug.image));
     debug.set_defaults();
     debug.env.iter_mut().for_each(variable);
     // kubectl sends `resources: {}`, which sets nothing.
@@ -169,36 +163,29 @@ fn ephemeral(debug: &mut EphemeralContainer) {
 }
 
 fn container(container: &mut Container, host_network: bool) {
-    set_if_empty(&mut container.image_pull_policy, pull_policy(&container.image));
+    container.image_pull_policy.set_if_unset(pull_policy(&container.image));
     container.set_defaults();
     if let Some(resources) = &mut container.resources {
         requests_from_limits(resources);
     }
     container.ports.iter_mut().for_each(|one| port(one, host_network));
     for policy in &mut container.resize_policy {
-        set_if_empty(&mut policy.restart_policy, "NotRequired");
+        policy.restart_policy.set_if_unset("NotRequired");
     }
     container.env.iter_mut().for_each(variable);
     let probes = [&mut container.liveness_probe, &mut container.readiness_probe, &mut container.startup_probe];
     probes.into_iter().flatten().for_each(|one| probe(one));
     if let Some(lifecycle) = &mut container.lifecycle {
-        let handlers = [&mut lifecycle.post_start, &mut lifecycle.pre_stop];
-        handlers
-            .into_iter()
-            .flatten()
-            .filter_map(|handler| handler.http_get.as_mut())
-            .for_each(HttpGetAction::set_defaults);
+        for handler in [&mut lifecycle.post_start, &mut lifecycle.pre_stop].into_iter().flatten() {
+            handler.http_get.set_defaults();
+        }
     }
 }
 
 fn variable(variable: &mut EnvVar) {
     if let Some(source) = &mut variable.value_from {
-        if let Some(field) = &mut source.field_ref {
-            field.set_defaults();
-        }
-        if let Some(field) = &mut source.resource_field_ref {
-            field.set_defaults();
-        }
+        source.field_ref.set_defaults();
+        source.resource_field_ref.set_defaults();
     }
 }
 
@@ -211,41 +198,22 @@ fn port(port: &mut ContainerPort, host_network: bool) {
 
 fn probe(probe: &mut Probe) {
     probe.set_defaults();
-    if let Some(action) = &mut probe.http_get {
-        action.set_defaults();
-    }
-    if let Some(action) = &mut probe.grpc {
-        action.set_defaults();
-    }
+    probe.http_get.set_defaults();
+    probe.grpc.set_defaults();
 }
 
 fn volume(volume: &mut Volume) {
-    let has_source = volume.host_path.is_some()
-        || volume.empty_dir.is_some()
-        || volume.secret.is_some()
-        || volume.downward_api.is_some()
-        || volume.config_map.is_some()
-        || volume.projected.is_some()
-        || volume.image.is_some()
-        || volume.csi.is_some()
-        || volume.nfs.is_some()
-        || volume.ephemeral.is_some()
-        || volume.persistent_volume_claim.is_some();
-    if !has_source {
+    if volume.source_types().iter().all(|(_, is_set)| !is_set) {
         // As in Kubernetes, a volume without a type is an emptyDir.
         volume.empty_dir.get_or_insert_default();
     }
     if let Some(template) = volume.ephemeral.as_mut().and_then(|source| source.volume_claim_template.as_mut()) {
         // Go's clients always send the metadata, and must not change the pod by that.
         template.metadata.get_or_insert_default();
-        set_if_empty(&mut template.spec.get_or_insert_default().volume_mode, crate::claims::FILESYSTEM);
+        template.spec.get_or_insert_default().volume_mode.set_if_unset(crate::claims::FILESYSTEM);
     }
-    if let Some(source) = &mut volume.config_map {
-        source.set_defaults();
-    }
-    if let Some(source) = &mut volume.secret {
-        source.set_defaults();
-    }
+    volume.config_map.set_defaults();
+    volume.secret.set_defaults();
     if let Some(source) = &mut volume.downward_api {
         source.set_defaults();
         source.items.iter_mut().for_each(downward_file);
@@ -253,27 +221,20 @@ fn volume(volume: &mut Volume) {
     if let Some(source) = &mut volume.projected {
         source.set_defaults();
         for projection in &mut source.sources {
-            if let Some(token) = &mut projection.service_account_token {
-                token.set_defaults();
-            }
+            projection.service_account_token.set_defaults();
             if let Some(files) = &mut projection.downward_api {
                 files.items.iter_mut().for_each(downward_file);
             }
         }
     }
     if let Some(source) = &mut volume.image {
-        let policy = pull_policy(&source.reference);
-        set_if_empty(&mut source.pull_policy, policy);
+        source.pull_policy.set_if_unset(pull_policy(&source.reference));
     }
 }
 
 fn downward_file(file: &mut DownwardApiVolumeFile) {
-    if let Some(field) = &mut file.field_ref {
-        field.set_defaults();
-    }
-    if let Some(field) = &mut file.resource_field_ref {
-        field.set_defaults();
-    }
+    file.field_ref.set_defaults();
+    file.resource_field_ref.set_defaults();
 }
 
 /// The default pull policy: `Always` for an image with the tag latest or without a tag, `IfNotPresent` for an image

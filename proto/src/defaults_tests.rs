@@ -1,5 +1,8 @@
 use super::*;
-use crate::manifest::{parse, to_yaml};
+use crate::{
+    manifest::{parse, to_yaml},
+    v1::HttpGetAction,
+};
 
 #[test]
 fn defaults() {

@@ -2,17 +2,16 @@
 //! [`Document`] has apiVersion, kind and metadata as fields, and the rest of the object as JSON text in `content`. A
 //! client reads a document into any type with the same JSON form, with [`Document::read`].
 
-use std::{cell::Cell, sync::LazyLock};
+use std::cell::Cell;
 
 use serde::{Serialize, Serializer, de::DeserializeOwned, de::Error as _, ser::SerializeMap};
 use serde_json::{Map, Value as Json};
 
 use crate::{
     Kind,
+    objects::NO_META,
     v1::{Document, Object, ObjectMeta, object},
 };
-
-static NO_META: LazyLock<ObjectMeta> = LazyLock::new(ObjectMeta::default);
 
 thread_local! {
     static PARSES: Cell<u64> = const { Cell::new(0) };

@@ -7,11 +7,11 @@ use crate::{
     v1::{
         ConfigMap, Container, ContainerPort, Document, EphemeralContainer, Event, Namespace, Node, NodeCondition,
         NodeSpec, NodeStatus, Object, ObjectMeta, PersistentVolumeClaim, Pod, PodCondition, PodDisruptionBudget,
-        PodDisruptionBudgetSpec, PodSpec, PodStatus, PriorityClass, Secret, Time, object,
+        PodDisruptionBudgetSpec, PodSpec, PodStatus, PriorityClass, Secret, Time, Volume, object,
     },
 };
 
-static NO_META: LazyLock<ObjectMeta> = LazyLock::new(ObjectMeta::default);
+pub(crate) static NO_META: LazyLock<ObjectMeta> = LazyLock::new(ObjectMeta::default);
 static NO_POD_SPEC: LazyLock<PodSpec> = LazyLock::new(PodSpec::default);
 static NO_POD_STATUS: LazyLock<PodStatus> = LazyLock::new(PodStatus::default);
 static NO_NODE_SPEC: LazyLock<NodeSpec> = LazyLock::new(NodeSpec::default);
@@ -482,6 +482,25 @@ impl Container {
     /// meaning only for `initContainers`.
     pub fn is_sidecar(&self) -> bool {
         self.restart_policy == "Always"
+    }
+}
+
+impl Volume {
+    /// The field of each type of volume, and whether it is set.
+    pub(crate) fn source_types(&self) -> [(&'static str, bool); 11] {
+        [
+            ("hostPath", self.host_path.is_some()),
+            ("emptyDir", self.empty_dir.is_some()),
+            ("secret", self.secret.is_some()),
+            ("downwardAPI", self.downward_api.is_some()),
+            ("configMap", self.config_map.is_some()),
+            ("projected", self.projected.is_some()),
+            ("image", self.image.is_some()),
+            ("csi", self.csi.is_some()),
+            ("nfs", self.nfs.is_some()),
+            ("ephemeral", self.ephemeral.is_some()),
+            ("persistentVolumeClaim", self.persistent_volume_claim.is_some()),
+        ]
     }
 }
 

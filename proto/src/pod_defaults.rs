@@ -21,6 +21,12 @@ pub(crate) trait SetDefaults {
     fn set_defaults(&mut self);
 }
 
+impl<T: SetDefaults> SetDefaults for Option<T> {
+    fn set_defaults(&mut self) {
+        self.iter_mut().for_each(T::set_defaults);
+    }
+}
+
 /// Makes [`ALL`] and the implementations of `SetDefaults` from one table, so that a Pod needs no conversion to JSON.
 macro_rules! defaults {
     ($($type:ident $message:literal { $($member:ident $field:literal = $value:literal),* $(,)? })*) => {
@@ -71,11 +77,11 @@ defaults! {
 }
 
 /// A field that is unset when it is empty, 0 or `None`.
-trait Field<Value> {
+pub(crate) trait SetIfUnset<Value> {
     fn set_if_unset(&mut self, value: Value);
 }
 
-impl Field<&str> for String {
+impl SetIfUnset<&str> for String {
     fn set_if_unset(&mut self, value: &str) {
         if self.is_empty() {
             value.clone_into(self);
@@ -83,7 +89,7 @@ impl Field<&str> for String {
     }
 }
 
-impl Field<i32> for i32 {
+impl SetIfUnset<i32> for i32 {
     fn set_if_unset(&mut self, value: i32) {
         if *self == 0 {
             *self = value;
@@ -91,7 +97,7 @@ impl Field<i32> for i32 {
     }
 }
 
-impl<T: From<Value>, Value> Field<Value> for Option<T> {
+impl<T: From<Value>, Value> SetIfUnset<Value> for Option<T> {
     fn set_if_unset(&mut self, value: Value) {
         self.get_or_insert_with(|| value.into());
     }

@@ -1,6 +1,6 @@
 //! The problems of an object or a manifest.
 
-use std::fmt;
+use std::fmt::{self, Write as _};
 
 use serde::Serialize;
 
@@ -159,15 +159,7 @@ impl fmt::Display for Problem {
 /// Writes a text with its control characters escaped. Paths and messages contain names from the input. Such names must
 /// not be able to begin a new line or to send commands to a terminal.
 fn write_escaped(f: &mut fmt::Formatter<'_>, text: &str) -> fmt::Result {
-    for piece in text.split_inclusive(char::is_control) {
-        match piece.char_indices().next_back() {
-            Some((offset, last)) if last.is_control() => {
-                write!(f, "{}{}", piece.get(..offset).unwrap_or_default(), last.escape_default())?;
-            }
-            _ => f.write_str(piece)?,
-        }
-    }
-    Ok(())
+    text.chars().try_for_each(|c| if c.is_control() { write!(f, "{}", c.escape_default()) } else { f.write_char(c) })
 }
 
 /// Maximum number of problems that are listed for one input. Nobody reads a longer list, and the answer must fit into a

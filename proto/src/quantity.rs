@@ -212,11 +212,7 @@ fn parse_suffix(text: &str) -> Option<Suffix> {
             }
             // The exponent is capped at ±1000, so that the arithmetic cannot overflow. The result is the same: such a
             // number is too large, or is rounded up to one nano-unit.
-            let magnitude = digits
-                .trim_start_matches('0')
-                .parse::<i32>()
-                .unwrap_or(if digits.trim_matches('0').is_empty() { 0 } else { 1000 });
-            let magnitude = magnitude.min(1000);
+            let magnitude = digits.parse::<i32>().map_or(1000, |magnitude| magnitude.min(1000));
             let decimal = if exponent.starts_with('-') { -magnitude } else { magnitude };
             Some(Suffix { format: Format::DecimalExponent, decimal, binary: 0 })
         }

@@ -130,18 +130,22 @@ pub fn set_allocated(status: &mut PodStatus, granted: &Pod) {
     ] {
         for container in containers {
             let Some(resources) = &container.resources else { continue };
-            let index = statuses.iter().position(|one| one.name == container.name).unwrap_or_else(|| {
-                statuses.push(ContainerStatus { name: container.name.clone(), ..ContainerStatus::default() });
-                statuses.len() - 1
-            });
-            if let Some(one) = statuses.get_mut(index) {
-                one.allocated_resources.clone_from(&resources.requests);
-                // Only the node changes the resources in force. If it has not reported them yet, they are those of
-                // `granted`.
-                one.resources.get_or_insert_with(|| resources.clone());
-            }
+            let status = status_entry(statuses, &container.name);
+            status.allocated_resources.clone_from(&resources.requests);
+            // Only the node changes the resources in force. If it has not reported them yet, they are those of
+            // `granted`.
+            status.resources.get_or_insert_with(|| resources.clone());
         }
     }
+}
+
+/// The status of the container with this name, created if there is none.
+fn status_entry<'a>(statuses: &'a mut Vec<ContainerStatus>, name: &str) -> &'a mut ContainerStatus {
+    let index = statuses.iter().position(|status| status.name == name).unwrap_or_else(|| {
+        statuses.push(ContainerStatus { name: name.to_owned(), ..ContainerStatus::default() });
+        statuses.len() - 1
+    });
+    &mut statuses[index]
 }
 
 /// Keeps the allocated resources as they were before a resize that is not granted. `previous`: the pod before the
@@ -162,14 +166,9 @@ fn fill_zero_allocations(status: &mut PodStatus, pod: &Pod) {
         (&spec.containers, &mut status.container_statuses),
     ] {
         for container in containers {
-            match statuses.iter_mut().find(|one| one.name == container.name) {
-                Some(one) if one.allocated_resources.is_empty() => one.allocated_resources = zero_allocation(),
-                Some(_) => {}
-                None => statuses.push(ContainerStatus {
-                    name: container.name.clone(),
-                    allocated_resources: zero_allocation(),
-                    ..ContainerStatus::default()
-                }),
+            let status = status_entry(statuses, &container.name);
+            if status.allocated_resources.is_empty() {
+                status.allocated_resources = zero_allocation();
             }
         }
     }
@@ -180,9 +179,7 @@ fn fill_zero_allocations(status: &mut PodStatus, pod: &Pod) {
 pub fn keep_decision(pod: &Pod, reported: &mut PodStatus) {
     let pending_condition = pending(pod);
     reported.conditions.retain(|condition| condition.r#type != PENDING);
-    if let Some(condition) = pending_condition {
-        reported.conditions.push(condition.clone());
-    }
+    reported.conditions.extend(pending_condition.cloned());
     let old = pod.status();
     let names = pod.spec().all_containers().map(|container| (&container.name, container.resources.as_ref()));
     let resources: BTreeMap<&String, Option<&ResourceRequirements>> = names.collect();

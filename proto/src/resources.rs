@@ -195,21 +195,22 @@ pub fn node_allocatable(node: &Node) -> Result<Resources, ResourceError> {
 
 /// Requests of one container. A limit without a request counts as the request.
 pub fn container_requests(container: &Container) -> Result<Resources, ResourceError> {
-    requests_or_limits(container.resources.as_ref(), true)
+    requests_of(container.resources.as_ref())
 }
 
 /// Limits of one container.
 pub fn container_limits(container: &Container) -> Result<Resources, ResourceError> {
-    requests_or_limits(container.resources.as_ref(), false)
+    limits_of(container.resources.as_ref())
 }
 
-/// The requests if `requests` is set, else the limits. A limit without a request counts as the request.
-fn requests_or_limits(resources: Option<&ResourceRequirements>, requests: bool) -> Result<Resources, ResourceError> {
+fn limits_of(resources: Option<&ResourceRequirements>) -> Result<Resources, ResourceError> {
+    resources.map_or_else(|| Ok(Resources::default()), |resources| Resources::from_map(&resources.limits))
+}
+
+/// A limit without a request counts as the request.
+fn requests_of(resources: Option<&ResourceRequirements>) -> Result<Resources, ResourceError> {
     let Some(resources) = resources else { return Ok(Resources::default()) };
     let limits = Resources::from_map(&resources.limits)?;
-    if !requests {
-        return Ok(limits);
-    }
     let mut all = Resources::from_map(&resources.requests)?;
     for (name, amount) in limits.iter() {
         if !resources.requests.contains_key(name) {
@@ -239,7 +240,7 @@ pub(crate) fn requests_by(
     resources_of: &dyn Fn(&Container) -> Result<Resources, ResourceError>,
 ) -> Result<Resources, ResourceError> {
     let mut all = aggregate(spec, unlisted, resources_of)?;
-    replace_by_pod_level(&mut all, requests_or_limits(spec.resources.as_deref(), true)?);
+    replace_by_pod_level(&mut all, requests_of(spec.resources.as_deref())?);
     all = all.checked_add(&Resources::from_map(&spec.overhead)?)?;
     all.pods = 1;
     Ok(all)
@@ -248,7 +249,7 @@ pub(crate) fn requests_by(
 /// The limits of a pod, combined like its requests. A container without a limit adds 0.
 pub fn pod_limits(spec: &PodSpec) -> Result<Resources, ResourceError> {
     let mut all = aggregate(spec, Resources::default(), &container_limits)?;
-    replace_by_pod_level(&mut all, requests_or_limits(spec.resources.as_deref(), false)?);
+    replace_by_pod_level(&mut all, limits_of(spec.resources.as_deref())?);
     let overhead = Resources::from_map(&spec.overhead)?;
     for (name, amount) in overhead.iter() {
         let limit = all.get(name);
@@ -315,15 +316,12 @@ impl QosClass {
 /// (`spec.resources`), only these count.
 pub fn qos_class(spec: &PodSpec) -> Result<QosClass, ResourceError> {
     let resources_of = |resources: Option<&ResourceRequirements>| -> Result<(Resources, Resources), ResourceError> {
-        Ok((requests_or_limits(resources, true)?, requests_or_limits(resources, false)?))
+        Ok((requests_of(resources)?, limits_of(resources)?))
     };
     let pod_level = spec.resources.as_ref().filter(|all| !all.requests.is_empty() || !all.limits.is_empty());
     let pairs: Vec<(Resources, Resources)> = match pod_level {
         Some(resources) => vec![resources_of(Some(resources))?],
-        None => {
-            let containers = spec.init_containers.iter().chain(&spec.containers);
-            containers.map(|container| resources_of(container.resources.as_ref())).collect::<Result<_, _>>()?
-        }
+        None => spec.all_containers().map(|own| resources_of(own.resources.as_ref())).collect::<Result<_, _>>()?,
     };
     let has_cpu_or_memory = |all: &Resources| all.cpu_milli != 0 || all.memory_bytes != 0;
     if pairs.iter().all(|(requests, limits)| !has_cpu_or_memory(requests) && !has_cpu_or_memory(limits)) {

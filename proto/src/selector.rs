@@ -360,16 +360,12 @@ impl<'a> Parser<'a> {
 
     /// Reads one value. If a comma or the end comes first, the value is empty.
     fn value(&mut self) -> Result<String, SelectorError> {
-        match self.peek() {
-            Token::End | Token::Symbol(",") => Ok(String::new()),
-            Token::Word(word) => {
-                self.next();
-                Ok(word.to_owned())
-            }
-            Token::Symbol(_) => {
-                let found = self.next();
-                Err(self.error(found, "a label's value"))
-            }
+        if matches!(self.peek(), Token::End | Token::Symbol(",")) {
+            return Ok(String::new());
+        }
+        match self.next() {
+            (_, Token::Word(word)) => Ok(word.to_owned()),
+            found => Err(self.error(found, "a label's value")),
         }
     }
 

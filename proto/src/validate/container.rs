@@ -512,14 +512,9 @@ fn is_signal(name: &str) -> bool {
         "PROF", "WINCH", "IO", "POLL", "PWR", "SYS",
     ];
     let Some(name) = name.strip_prefix("SIG") else { return false };
-    let realtime_signal = |prefix: &str, sign: char, max_offset: u32| {
-        let rest = name.strip_prefix(prefix)?;
-        Some(
-            rest.is_empty()
-                || rest
-                    .strip_prefix(sign)
-                    .is_some_and(|n| n.parse::<u32>().is_ok_and(|n| (1..=max_offset).contains(&n))),
-        )
+    let has_offset = |prefix: &str, max_offset: u32| {
+        let offset = name.strip_prefix(prefix).and_then(|digits| digits.parse::<u32>().ok());
+        offset.is_some_and(|offset| (1..=max_offset).contains(&offset))
     };
-    NAMES.contains(&name) || realtime_signal("RTMIN", '+', 15).or(realtime_signal("RTMAX", '-', 14)).unwrap_or(false)
+    NAMES.contains(&name) || matches!(name, "RTMIN" | "RTMAX") || has_offset("RTMIN+", 15) || has_offset("RTMAX-", 14)
 }

@@ -26,11 +26,7 @@ pub(super) fn object(walk: &mut Walk, object: &Object, kind: Kind) {
         match (meta.name.is_empty(), meta.generate_name.is_empty()) {
             (true, true) => walk.missing("name", "want a name or a generateName"),
             (true, false) => {}
-            (false, _) => {
-                if let Err(wanted) = kind.check_name(&meta.name) {
-                    walk.bad("name", &meta.name, wanted);
-                }
-            }
+            (false, _) => walk.bad_unless("name", &meta.name, kind.check_name(&meta.name)),
         }
         match (kind.namespaced(), meta.namespace.is_empty()) {
             // A custom resource may lack a namespace: its CustomResourceDefinition says whether it needs one.
@@ -45,9 +41,7 @@ pub(super) fn object(walk: &mut Walk, object: &Object, kind: Kind) {
         for (key, value) in &meta.annotations {
             bytes += key.len() + value.len();
             // As in Kubernetes, the prefix of an annotation's key may have upper-case letters.
-            if let Err(wanted) = qualified_name(&key.to_ascii_lowercase()) {
-                walk.bad("annotations", key, wanted);
-            }
+            walk.bad_unless("annotations", key, qualified_name(&key.to_ascii_lowercase()));
         }
         if bytes > MAX_ANNOTATION_BYTES {
             walk.wrong("annotations", format!("have {bytes} bytes, want at most {MAX_ANNOTATION_BYTES}"));
@@ -70,9 +64,7 @@ pub(super) fn object(walk: &mut Walk, object: &Object, kind: Kind) {
 
 pub(super) fn labels(walk: &mut Walk, field: &str, labels: &std::collections::BTreeMap<String, String>) {
     for (key, value) in labels {
-        if let Err(wanted) = qualified_name(key) {
-            walk.bad(field, key, wanted);
-        }
+        walk.bad_unless(field, key, qualified_name(key));
         if let Err(wanted) = label_value(value) {
             walk.bad(&format!("{field}[{key:?}]"), value, wanted);
         }

@@ -2,13 +2,11 @@
 //!
 //! Each check adds its problems to a [`Walk`], which knows the path of the current field.
 
-use std::collections::BTreeMap;
-
 use super::{Problem, checked_update, walk::Walk};
 use crate::{
     resize::is_resizable,
     resources::qos_class,
-    v1::{Container, Object, Pod, ResizeRequest, ResourceRequirements},
+    v1::{Container, Object, Pod, ResizeRequest},
 };
 
 /// The problems of a resize. `new` is the pod `old` after the changes in `request` were applied.
@@ -91,8 +89,7 @@ fn check_request(walk: &mut Walk, pod: &Pod, request: &ResizeRequest) {
         if pod.spec().container(&one.name).is_none() {
             walk.bad("name", &one.name, format!("want a container of the pod: {}", known()));
         }
-        let empty = ResourceRequirements::default();
-        let resources = one.resources.as_ref().unwrap_or(&empty);
+        let resources = one.resources.clone().unwrap_or_default();
         if resources.limits.is_empty() && resources.requests.is_empty() {
             walk.missing("resources", "want requests or limits of cpu or memory");
         }
@@ -108,13 +105,8 @@ fn container(walk: &mut Walk, old: &Container, new: &Container, init: bool) {
     if init && !old.is_sidecar() {
         walk.forbidden("", "resources for non-sidecar init containers are immutable: it runs to its end with them");
     }
-    let empty = BTreeMap::new();
-    let amounts = |container: &Container, limits: bool| -> BTreeMap<String, String> {
-        let all = container.resources.as_ref();
-        all.map_or(&empty, |all| if limits { &all.limits } else { &all.requests }).clone()
-    };
-    for (field, limits) in [("limits", true), ("requests", false)] {
-        let (old, new) = (amounts(old, limits), amounts(new, limits));
+    let [old, new] = [old, new].map(|container| container.resources.clone().unwrap_or_default());
+    for (field, old, new) in [("limits", old.limits, new.limits), ("requests", old.requests, new.requests)] {
         for name in old.keys().filter(|name| !new.contains_key(*name)) {
             walk.forbidden(&format!("{field}.{name}"), format!("resource {field} cannot be removed, only changed"));
         }
@@ -124,7 +116,7 @@ fn container(walk: &mut Walk, old: &Container, new: &Container, init: bool) {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::{manifest, resize::merge};
+    use crate::{manifest, resize::merge, v1::ResourceRequirements};
 
     const POD: &str = "
 apiVersion: v1

@@ -26,9 +26,7 @@ fn data<'a>(walk: &mut Walk, entries: impl Iterator<Item = (&'a str, &'a String,
     let mut bytes = 0;
     for (field, key, length) in entries {
         bytes += length;
-        if let Err(wanted) = config_key(key) {
-            walk.bad(field, key, wanted);
-        }
+        walk.bad_unless(field, key, config_key(key));
     }
     if bytes > MAX_DATA_BYTES {
         walk.wrong("data", format!("has {bytes} bytes, want at most {MAX_DATA_BYTES}"));
@@ -134,10 +132,8 @@ pub(super) fn budget(walk: &mut Walk, budget: &PodDisruptionBudget) {
     walk.within("spec", |walk| {
         let spec = budget.spec();
         for (field, amount) in [("minAvailable", &spec.min_available), ("maxUnavailable", &spec.max_unavailable)] {
-            if let Some(amount) = amount
-                && let Err(wanted) = Amount::read(amount)
-            {
-                walk.bad(field, amount, wanted);
+            if let Some(amount) = amount {
+                walk.bad_unless(field, amount, Amount::read(amount).map(drop));
             }
         }
         if let (Some(_), Some(most)) = (&spec.min_available, &spec.max_unavailable) {

@@ -68,19 +68,7 @@ pub(super) fn devices(walk: &mut Walk, container: &Container, spec: &PodSpec) {
 
 fn volume(walk: &mut Walk, volume: &Volume, spec: &PodSpec) {
     walk.form("name", &volume.name, dns_label);
-    let kinds = [
-        ("hostPath", volume.host_path.is_some()),
-        ("emptyDir", volume.empty_dir.is_some()),
-        ("secret", volume.secret.is_some()),
-        ("downwardAPI", volume.downward_api.is_some()),
-        ("configMap", volume.config_map.is_some()),
-        ("projected", volume.projected.is_some()),
-        ("image", volume.image.is_some()),
-        ("csi", volume.csi.is_some()),
-        ("nfs", volume.nfs.is_some()),
-        ("ephemeral", volume.ephemeral.is_some()),
-        ("persistentVolumeClaim", volume.persistent_volume_claim.is_some()),
-    ];
+    let kinds = volume.source_types();
     // A volume without a type is an emptyDir.
     if kinds.iter().any(|(_, set)| *set) {
         exactly_one(walk, &kinds);

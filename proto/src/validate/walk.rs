@@ -45,6 +45,13 @@ impl Walk {
         self.push(Problem::invalid(self.join(field), value.to_string(), wanted));
     }
 
+    /// Reports `value` as wrong if its check has failed.
+    pub fn bad_unless(&mut self, field: &str, value: impl fmt::Display, check: Check) {
+        if let Err(wanted) = check {
+            self.bad(field, value, wanted);
+        }
+    }
+
     /// Reports a valid value that is probably a mistake.
     pub fn doubtful(&mut self, field: &str, value: &str, why: impl fmt::Display) {
         self.push(Problem::found(self.join(field), value, why));
