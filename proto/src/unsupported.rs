@@ -5,13 +5,11 @@
 //! that adds support deletes the row. `FOREIGN` has the fields that core.proto lacks. [`markdown`] prints [`REFUSED`]
 //! for docs/kubernetes-differences.md.
 
-use serde_json::Value as Json;
-
 use crate::{
     manifest::{Node, Tree},
     problem::Problem,
     schema::{self, Cardinality, Message, Value},
-    v1::{Object, PodSpec},
+    v1::{Object, Pod, PodSpec},
 };
 
 /// A field that is refused.
@@ -32,71 +30,44 @@ const fn row(message: &'static str, field: &'static str, why: &'static str) -> R
 pub const REFUSED: &[Row] =
     &[row("LifecycleHandler", "tcpSocket", "Kubernetes accepts it and never runs it: use exec or httpGet")];
 
-/// A value that is checked for support. It comes from a manifest (`Node`) or from an object (`Json`).
-pub(crate) trait Seen: Sized {
-    /// Whether the value counts as absent: null, an empty list or an empty string. An empty map does not count, because
-    /// it can have a meaning (`emptyDir: {}`).
-    fn is_nothing(&self) -> bool;
-    /// Like `is_nothing`, for fields where an empty map has no meaning. Here a map also counts as absent if none of its
-    /// fields is set.
-    fn is_unset(&self) -> bool;
-}
-
-impl Seen for Node {
-    fn is_nothing(&self) -> bool {
-        match &self.tree {
-            Tree::Null => true,
-            Tree::List(items) => items.is_empty(),
-            Tree::Text(text) => text.is_empty(),
-            Tree::Bool(_) | Tree::Number(_) | Tree::Map(_) => false,
-        }
-    }
-    fn is_unset(&self) -> bool {
-        match &self.tree {
-            // A switch that is off, such as `hostProcess: false`, asks for nothing.
-            Tree::Map(map) => map.iter().all(|(_, value)| value.is_unset() || value.tree == Tree::Bool(false)),
-            _ => self.is_nothing(),
-        }
+/// Whether a value counts as absent: null, an empty list or an empty string. An empty map does not count, because it
+/// can have a meaning (`emptyDir: {}`).
+fn is_nothing(value: &Node) -> bool {
+    match &value.tree {
+        Tree::Null => true,
+        Tree::List(items) => items.is_empty(),
+        Tree::Text(text) => text.is_empty(),
+        Tree::Bool(_) | Tree::Number(_) | Tree::Map(_) => false,
     }
 }
 
-impl Seen for Json {
-    fn is_nothing(&self) -> bool {
-        match self {
-            Json::Null => true,
-            Json::Array(items) => items.is_empty(),
-            Json::String(text) => text.is_empty(),
-            Json::Bool(_) | Json::Number(_) | Json::Object(_) => false,
-        }
-    }
-    fn is_unset(&self) -> bool {
-        match self {
-            Json::Object(map) => map.values().all(Seen::is_unset),
-            _ => self.is_nothing(),
-        }
+/// Like `is_nothing`, for fields where an empty map has no meaning. Here a map also counts as absent if none of its
+/// fields is set.
+fn is_unset(value: &Node) -> bool {
+    match &value.tree {
+        // A switch that is off, such as `hostProcess: false`, asks for nothing.
+        Tree::Map(map) => map.iter().all(|(_, value)| is_unset(value) || value.tree == Tree::Bool(false)),
+        _ => is_nothing(value),
     }
 }
 
 /// The reason why minipod refuses this value of a field; `None` if it accepts the value.
-pub(crate) fn refused<V: Seen>(message: &str, field: &str, value: &V) -> Option<&'static str> {
+pub(crate) fn refused(message: &str, field: &str, value: &Node) -> Option<&'static str> {
     // There are no rows for EphemeralContainer. Validation refuses the lifecycle of ephemeral containers anyway.
     let row = REFUSED.iter().find(|row| row.field == field && row.message == message)?;
-    (!value.is_nothing()).then_some(row.why)
+    (!is_nothing(value)).then_some(row.why)
 }
 
 /// Reports the refused fields of an object. The manifest parser makes the same check, but not every object comes from a
 /// manifest.
 pub fn check(object: &Object) -> Vec<Problem> {
     // All rows are about pods.
-    let Some(spec) = object.as_pod().and_then(|pod| pod.spec.as_ref()) else { return Vec::new() };
-    if !may_be_refused(spec) {
-        return Vec::new();
-    }
-    let Some(message) = schema::message("PodSpec") else { return Vec::new() };
+    let spec = object.as_pod().map(Pod::spec).filter(|spec| may_be_refused(spec));
+    let (Some(spec), Some(message)) = (spec, schema::message("PodSpec")) else { return Vec::new() };
     let mut problems = Vec::new();
-    match serde_json::to_value(spec) {
-        Ok(json) => walk(message, &json, &Place { name: "spec", index: None, above: None }, &mut problems),
-        Err(error) => problems.push(Problem::new("spec", error.to_string())),
+    match Node::from_value(serde_json::json!(spec), 0) {
+        Ok(node) => walk(message, &node, "spec", &mut problems),
+        Err(problem) => problems.push(problem),
     }
     problems
 }
@@ -110,34 +81,19 @@ fn may_be_refused(spec: &PodSpec) -> bool {
     })
 }
 
-/// The path of a field, as a linked list towards the root. It is formatted as text only if there is a problem.
-struct Place<'a> {
-    name: &'a str,
-    index: Option<usize>,
-    above: Option<&'a Place<'a>>,
-}
-
-impl Place<'_> {
-    fn path(&self) -> String {
-        let above = self.above.map(|above| above.path() + ".").unwrap_or_default();
-        let index = self.index.map(|index| format!("[{index}]")).unwrap_or_default();
-        format!("{above}{}{index}", self.name)
-    }
-}
-
-fn walk(message: &Message, json: &Json, place: &Place, problems: &mut Vec<Problem>) {
-    let Json::Object(map) = json else { return };
-    for (name, value) in map {
-        let here = Place { name, index: None, above: Some(place) };
-        if let Some(why) = refused(message.name, name, value) {
-            problems.push(Problem::new(here.path(), format!("known to Kubernetes, not supported by minipod: {why}")));
+fn walk(message: &Message, node: &Node, path: &str, problems: &mut Vec<Problem>) {
+    let Tree::Map(map) = &node.tree else { return };
+    for (key, value) in map {
+        let path = format!("{path}.{}", key.name);
+        if let Some(why) = refused(message.name, &key.name, value) {
+            problems.push(Problem::new(&path, format!("known to Kubernetes, not supported by minipod: {why}")));
         }
-        let Some(field) = message.field(name) else { continue };
-        match (field.value, field.cardinality, value) {
-            (Value::Message(inner), Cardinality::One, value) => walk(inner, value, &here, problems),
-            (Value::Message(inner), Cardinality::List, Json::Array(items)) => {
+        let Some(field) = message.field(&key.name) else { continue };
+        match (field.value, field.cardinality, &value.tree) {
+            (Value::Message(inner), Cardinality::One, _) => walk(inner, value, &path, problems),
+            (Value::Message(inner), Cardinality::List, Tree::List(items)) => {
                 for (index, item) in items.iter().enumerate() {
-                    walk(inner, item, &Place { index: Some(index), ..here }, problems);
+                    walk(inner, item, &format!("{path}[{index}]"), problems);
                 }
             }
             _ => {}
@@ -213,9 +169,9 @@ pub(crate) fn is_of_server(message: &str, field: &str) -> bool {
 
 /// Whether core.proto lacks this field of Kubernetes and the value is empty. Such a field can be left out. In a volume
 /// an empty map does not count as empty, because it selects the type of the volume (`rbd: {}`).
-pub(crate) fn says_nothing<V: Seen>(message: &str, field: &str, value: &V) -> bool {
+pub(crate) fn says_nothing(message: &str, field: &str, value: &Node) -> bool {
     let is_choice = matches!(message, "Volume" | "VolumeProjection");
-    foreign(message, field).is_some() && if is_choice { value.is_nothing() } else { value.is_unset() }
+    foreign(message, field).is_some() && if is_choice { is_nothing(value) } else { is_unset(value) }
 }
 
 #[cfg(test)]

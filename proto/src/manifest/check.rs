@@ -19,12 +19,13 @@ use crate::{
     quantity::Quantity,
     schema::{Cardinality, Field, Message, Value},
     unsupported,
-    v1::{MicroTime, Object, Time},
+    v1::{Object, Time},
 };
 
 /// The object types (protobuf messages) in which the checker looks for an unknown field. If one of them has the field,
 /// the error can say where the field belongs.
 const ELSEWHERE: [&str; 5] = ["PodSpec", "Container", "ObjectMeta", "PodSecurityContext", "SecurityContext"];
+const TIME: &str = "a time such as 2026-01-31T12:00:00Z";
 
 /// Collects problems on a walk through a tree.
 #[derive(Default)]
@@ -44,6 +45,11 @@ pub(super) struct Checker {
 impl Checker {
     pub(super) fn problem(&mut self, line: u32, message: String) {
         self.problems.push(Problem { line, path: self.path.clone(), message });
+    }
+
+    /// Records a problem of a field below the current path.
+    pub(super) fn problem_at(&mut self, field: &str, line: u32, message: String) {
+        self.within(field, |checker| checker.problem(line, message));
     }
 
     /// Whether the walk is below the root of the document, as in the items of a list.
@@ -132,7 +138,7 @@ impl Checker {
         for (key, _) in map {
             if let Some(line) = first.get(key.name.as_str()) {
                 let also = if *line > 0 { format!(", first on line {line}") } else { String::new() };
-                self.within(&segment(key), |checker| checker.problem(key.line, format!("duplicate key{also}")));
+                self.problem_at(&segment(key), key.line, format!("duplicate key{also}"));
             } else {
                 first.insert(&key.name, key.line);
             }
@@ -172,19 +178,15 @@ impl Checker {
         if let Some(space) = spaces::name(&key.name) {
             return self.problem(key.line, format!("unknown field, its name has {space}: want plain spaces"));
         }
-        let text = match unsupported::foreign(message.name, &key.name) {
-            Some(why) => format!("known to Kubernetes, not supported by minipod: {why}"),
-            None => match near(&key.name, message.fields.iter().map(|field| field.name)) {
-                Some(meant) => format!("unknown field, did you mean {meant}?"),
-                None => match ELSEWHERE
-                    .into_iter()
-                    .filter_map(crate::schema::message)
-                    .find(|m| m.field(&key.name).is_some())
-                {
-                    Some(other) => format!("unknown field of {}, it belongs to {}", message.name, other.name),
-                    None => format!("unknown field of {}", message.name),
-                },
-            },
+        let mut others = ELSEWHERE.into_iter().filter_map(crate::schema::message);
+        let text = if let Some(why) = unsupported::foreign(message.name, &key.name) {
+            format!("known to Kubernetes, not supported by minipod: {why}")
+        } else if let Some(meant) = near(&key.name, message.fields.iter().map(|field| field.name)) {
+            format!("unknown field, did you mean {meant}?")
+        } else if let Some(other) = others.find(|other| other.field(&key.name).is_some()) {
+            format!("unknown field of {}, it belongs to {}", message.name, other.name)
+        } else {
+            format!("unknown field of {}", message.name)
         };
         self.problem(key.line, text);
     }
@@ -235,17 +237,8 @@ impl Checker {
                 Tree::Text(text) => Json::String(text.clone()),
                 _ => self.integer(node, i64::from(i32::MIN), i64::from(i32::MAX), "a 32 bit integer or text"),
             },
-            Value::Bytes => self.parsed(node, "base64", |text| match base64::decode(text) {
-                Some(_) => Ok(()),
-                None => Err("want base64 with padding".to_owned()),
-            }),
-            Value::Time | Value::MicroTime => {
-                let micro = matches!(value, Value::MicroTime);
-                self.parsed(node, "a time such as 2026-01-31T12:00:00Z", |text| {
-                    let good = if micro { text.parse::<MicroTime>().is_ok() } else { text.parse::<Time>().is_ok() };
-                    if good { Ok(()) } else { Err("want a time such as 2026-01-31T12:00:00Z".to_owned()) }
-                })
-            }
+            Value::Bytes => self.parsed(node, "base64", "base64 with padding", |text| base64::decode(text).is_some()),
+            Value::Time | Value::MicroTime => self.parsed(node, TIME, TIME, |text| text.parse::<Time>().is_ok()),
             Value::Quantity => self.quantity(node),
         }
     }
@@ -268,12 +261,13 @@ impl Checker {
         }
     }
 
-    fn parsed(&mut self, node: &Node, wanted: &str, check: impl FnOnce(&str) -> Result<(), String>) -> Json {
+    /// `wanted` is for the message about a value that is no text, and `form` for that about a wrong text.
+    fn parsed(&mut self, node: &Node, wanted: &str, form: &str, has_form: fn(&str) -> bool) -> Json {
         if let Tree::Text(text) = &node.tree
-            && let Err(why) = check(text)
+            && !has_form(text)
         {
             let found = if self.is_secret { type_name(&node.tree).to_owned() } else { quoted(text) };
-            self.problem(node.line, format!("found {found}: {why}"));
+            self.problem(node.line, format!("found {found}: want {form}"));
             return Json::Null;
         }
         self.text(node, wanted)

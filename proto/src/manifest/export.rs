@@ -5,7 +5,7 @@
 //! here, so this module removes it. The module recognises the volume by its generated name, such as
 //! `kube-api-access-x7k2p`. A token volume with another name comes from the author, and stays.
 
-use super::tree::{self, Map, Node, Tree};
+use super::tree::{self, Node, Tree};
 use crate::{accounts::TOKEN_PATH, v1::Object};
 
 /// Fields of a pod's spec that hold containers.
@@ -72,12 +72,8 @@ pub(super) fn without_token(node: &Node) -> Option<Node> {
     Some(node)
 }
 
-fn map(node: &Node) -> Option<&Map> {
-    if let Tree::Map(map) = &node.tree { Some(map) } else { None }
-}
-
 fn field<'a>(node: &'a Node, name: &str) -> Option<&'a Node> {
-    tree::get(map(node)?, name)
+    if let Tree::Map(map) = &node.tree { tree::get(map, name) } else { None }
 }
 
 fn field_mut<'a>(node: &'a mut Node, name: &str) -> Option<&'a mut Node> {

@@ -155,7 +155,7 @@ fn read_document(checker: &mut Checker, node: &Node, item_kind: Option<Kind>, ob
     match listed.map(|listed| (listed.is_empty(), Kind::from_name(listed))) {
         Some((true, _)) => list(checker, map, None, objects),
         Some((false, Some(item_kind))) => list(checker, map, Some(item_kind), objects),
-        _ => checker.within("kind", |checker| checker.problem(kind_line, unknown_kind(&kind))),
+        _ => checker.problem_at("kind", kind_line, unknown_kind(&kind)),
     }
 }
 
@@ -173,11 +173,9 @@ fn list(checker: &mut Checker, map: &Map, item_kind: Option<Kind>, objects: &mut
             (name @ ("items" | "metadata"), found) => {
                 let wanted = if name == "items" { "a list" } else { "a map" };
                 let text = format!("found {}, want {wanted}", check::describe(found));
-                checker.within(name, |checker| checker.problem(value.line, text));
+                checker.problem_at(name, value.line, text);
             }
-            (name, _) => {
-                checker.within(name, |checker| checker.problem(key.line, "unknown field of a list".to_owned()))
-            }
+            (name, _) => checker.problem_at(name, key.line, "unknown field of a list".to_owned()),
         }
     }
 }
@@ -190,7 +188,7 @@ fn text_field(checker: &mut Checker, map: &Map, name: &str) -> Option<(String, u
         Tree::Null => None,
         other => {
             let text = format!("found {}, want text", check::describe(other));
-            checker.within(name, |checker| checker.problem(node.line, text));
+            checker.problem_at(name, node.line, text);
             None
         }
     }
@@ -229,7 +227,7 @@ fn object(checker: &mut Checker, kind: Kind, node: &Node) -> Option<Object> {
             }
             let more_checks = checker.more_checks.filter(|_| kind != Kind::Custom && kind.is_open());
             for Problem { path, message, .. } in more_checks.map(|check| check(&object)).unwrap_or_default() {
-                checker.within(&path, |checker| checker.problem(node.line_of(&path), message));
+                checker.problem_at(&path, node.line_of(&path), message);
             }
             Some(object)
         }
@@ -271,15 +269,13 @@ pub fn merge_patch(object: &Object, patch_json: &[u8]) -> Result<Object, Problem
     };
     let mut before = object.clone();
     before.set_type();
-    let json = serde_json::to_value(&before).map_err(|error| Problem::new("", error.to_string()))?;
-    let mut node = Node::from_value(json, 0)?;
+    let mut node = Node::from_value(before.to_json(), 0)?;
     let mut checker = Checker::default();
     merge(&mut checker, &mut node, changes);
     for (name, expected) in [("apiVersion", kind.api_version()), ("kind", kind.name())] {
         let found = if let Tree::Map(map) = &node.tree { tree::get(map, name) } else { None };
         if found.is_none_or(|found| found.tree != Tree::Text(expected.to_owned())) {
-            checker
-                .within(name, |checker| checker.problem(0, format!("cannot be changed by a patch: want {expected}")));
+            checker.problem_at(name, 0, format!("cannot be changed by a patch: want {expected}"));
         }
     }
     let result = self::object(&mut checker, kind, &node);
@@ -296,25 +292,21 @@ fn merge(checker: &mut Checker, target: &mut Node, patch: Map) {
     let Tree::Map(map) = &mut target.tree else { return };
     for (key, value) in patch {
         let found_index = map.iter().position(|(known, _)| known.name == key.name);
-        match (value.tree, found_index) {
-            (Tree::Null, Some(found_index)) => drop(map.remove(found_index)),
-            (Tree::Null, None) => {}
-            (Tree::Map(changes), found_index) => {
-                let found_index = found_index.unwrap_or_else(|| {
-                    map.push((key.clone(), Node { line: value.line, tree: Tree::Map(Map::new()) }));
-                    map.len() - 1
-                });
-                if let Some((_, child)) = map.get_mut(found_index) {
-                    child.line = value.line;
-                    checker.within(&key.name, |checker| merge(checker, child, changes));
-                }
+        if value.tree == Tree::Null {
+            if let Some(index) = found_index {
+                map.remove(index);
             }
-            (tree, Some(found_index)) => {
-                if let Some(pair) = map.get_mut(found_index) {
-                    pair.1 = Node { line: value.line, tree };
-                }
-            }
-            (tree, None) => map.push((key, Node { line: value.line, tree })),
+            continue;
+        }
+        let index = found_index.unwrap_or_else(|| {
+            map.push((key.clone(), Node { line: 0, tree: Tree::Null }));
+            map.len() - 1
+        });
+        let child = &mut map[index].1;
+        child.line = value.line;
+        match value.tree {
+            Tree::Map(changes) => checker.within(&key.name, |checker| merge(checker, child, changes)),
+            tree => child.tree = tree,
         }
     }
 }

@@ -10,8 +10,7 @@ use crate::v1::Object;
 fn value(object: &Object) -> Value {
     let mut object = object.clone();
     object.set_type();
-    // Serialising these types cannot fail: no map has keys other than text.
-    serde_json::to_value(&object).unwrap_or(Value::Null)
+    object.to_json()
 }
 
 /// The object as JSON, indented, with apiVersion and kind and a newline at the end.
@@ -29,10 +28,7 @@ pub fn value_to_yaml(value: Value) -> String {
     let mut text = String::new();
     match value {
         Value::Object(map) if !map.is_empty() => print_map(&mut text, map, 0),
-        other => {
-            print_scalar(&mut text, &other, 0);
-            text.push('\n');
-        }
+        other => print_scalar(&mut text, &other, 0),
     }
     text
 }
@@ -62,7 +58,6 @@ fn print_map(out: &mut String, map: serde_json::Map<String, Value>, depth: usize
             other => {
                 out.push(' ');
                 print_scalar(out, &other, depth + 1);
-                out.push('\n');
             }
         }
     }
@@ -79,25 +74,21 @@ fn print_list(out: &mut String, items: Vec<Value>, depth: usize) {
                 // No Kubernetes object has a list in a list. If another value has one, it is printed in flow style.
                 let _ = writeln!(out, "{}", Value::Array(items));
             }
-            other => {
-                print_scalar(out, &other, depth + 1);
-                out.push('\n');
-            }
+            other => print_scalar(out, &other, depth + 1),
         }
     }
 }
 
-/// Prints a scalar or an empty collection, without a newline. `depth`: the indentation of a literal block's lines.
+/// Prints a scalar or an empty collection, and ends the line. `depth`: the indentation of a literal block's lines.
 fn print_scalar(out: &mut String, value: &Value, depth: usize) {
     match value {
         Value::String(text) if is_plain(text) => out.push_str(text),
         Value::String(text) if is_literal(text) => print_literal_block(out, text, depth),
         Value::String(text) => out.push_str(&double_quoted(text)),
         // Numbers, booleans, null and empty collections look the same as in JSON.
-        other => {
-            let _ = write!(out, "{other}");
-        }
+        other => out.push_str(&other.to_string()),
     }
+    out.push('\n');
 }
 
 fn key_text(key: &str) -> String {
