@@ -23,6 +23,7 @@ use tokio::sync::{mpsc, oneshot};
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Response, Status, Streaming};
 
+use crate::answers::AnswerStream;
 use crate::client::{Client, MAX_MESSAGE_BYTES};
 use crate::error::{ClientError, Operation};
 use crate::servers::Retry;
@@ -39,9 +40,8 @@ const IMAGES_TIMEOUT: Duration = Duration::from_secs(3_600);
 /// A log that is being read. Dropping it ends the stream.
 #[derive(Debug)]
 pub struct Logs {
-    stream: Streaming<LogChunk>,
+    stream: AnswerStream<LogChunk>,
     missed_lines: u64,
-    operation: Operation,
 }
 
 impl Logs {
@@ -50,13 +50,9 @@ impl Logs {
     /// # Errors
     /// When the log's node goes away, the log cannot be read or the connection breaks.
     pub async fn next(&mut self) -> Result<Option<Bytes>, ClientError> {
-        match self.stream.message().await {
-            Ok(chunk) => Ok(chunk.map(|chunk| {
-                self.missed_lines += chunk.missed_lines;
-                chunk.data
-            })),
-            Err(status) => Err(ClientError::from_status(self.operation.clone(), &status)),
-        }
+        let Some(chunk) = self.stream.next().await? else { return Ok(None) };
+        self.missed_lines += chunk.missed_lines;
+        Ok(Some(chunk.data))
     }
 
     /// Returns how many lines log rotation has deleted before they were read, counted since the last call of this
@@ -69,8 +65,7 @@ impl Logs {
 /// The archive of an image that is being read. Dropping it ends the stream.
 #[derive(Debug)]
 pub struct ImageArchive {
-    stream: Streaming<ImageChunk>,
-    operation: Operation,
+    stream: AnswerStream<ImageChunk>,
 }
 
 impl ImageArchive {
@@ -80,18 +75,14 @@ impl ImageArchive {
     /// When the image's node goes away, the node cannot read the image, or the connection breaks. Then the archive is
     /// incomplete and cannot be used.
     pub async fn next(&mut self) -> Result<Option<Bytes>, ClientError> {
-        match self.stream.message().await {
-            Ok(chunk) => Ok(chunk.map(|chunk| chunk.data)),
-            Err(status) => Err(ClientError::from_status(self.operation.clone(), &status)),
-        }
+        Ok(self.stream.next().await?.map(|chunk| chunk.data))
     }
 }
 
 /// A pull of an image by several nodes. Dropping it cancels the pull.
 #[derive(Debug)]
 pub struct ImagePull {
-    stream: Streaming<ImagePullNews>,
-    operation: Operation,
+    stream: AnswerStream<ImagePullNews>,
 }
 
 impl ImagePull {
@@ -101,8 +92,7 @@ impl ImagePull {
     /// # Errors
     /// When the connection breaks. The failure of a single node is no error here: it arrives as a message.
     pub async fn next(&mut self) -> Result<Option<ImagePullNews>, ClientError> {
-        let news = self.stream.message().await;
-        news.map_err(|status| ClientError::from_status(self.operation.clone(), &status))
+        self.stream.next().await
     }
 }
 
@@ -120,12 +110,11 @@ pub enum ExecOutput {
 /// A process in a container. Dropping it closes the process's standard streams.
 #[derive(Debug)]
 pub struct Exec {
-    frames: Streaming<ExecFrame>,
+    frames: AnswerStream<ExecFrame>,
     stdin: Option<mpsc::Sender<ExecFrame>>,
     terminal: Option<mpsc::Sender<ExecFrame>>,
     /// Keeps the request stream open for a client that attaches without input. See [`Client::attach`].
     _idle_sender: Option<mpsc::Sender<ExecFrame>>,
-    operation: Operation,
 }
 
 /// The standard input of a process in a container. Dropping it closes that input.
@@ -176,32 +165,26 @@ impl Exec {
     /// # Errors
     /// `Refused` with the reason when the process could not start. Any other error means that the connection broke.
     pub async fn next(&mut self) -> Result<ExecOutput, ClientError> {
-        loop {
-            let operation = || self.operation.clone();
-            match self.frames.message().await {
-                Ok(Some(ExecFrame { frame: Some(frame) })) => match frame {
-                    exec_frame::Frame::Stdout(data) => return Ok(ExecOutput::Stdout(data)),
-                    exec_frame::Frame::Stderr(data) => return Ok(ExecOutput::Stderr(data)),
-                    exec_frame::Frame::ExitCode(code) => return Ok(ExecOutput::Exit(code)),
-                    exec_frame::Frame::Error(message) => {
-                        return Err(ClientError::Refused { operation: operation(), message });
-                    }
-                    // Only clients send these frames.
-                    exec_frame::Frame::Start(_)
-                    | exec_frame::Frame::Attach(_)
-                    | exec_frame::Frame::Stdin(_)
-                    | exec_frame::Frame::StdinClosed(_)
-                    | exec_frame::Frame::Resize(_) => {}
-                },
-                // This build skips frames of unknown kinds.
-                Ok(Some(ExecFrame { frame: None })) => {}
-                Ok(None) => {
-                    let message = "the stream ended before the process did".to_owned();
-                    return Err(ClientError::Answer { operation: operation(), message });
+        while let Some(ExecFrame { frame }) = self.frames.next().await? {
+            // This build skips frames of unknown kinds.
+            let Some(frame) = frame else { continue };
+            match frame {
+                exec_frame::Frame::Stdout(data) => return Ok(ExecOutput::Stdout(data)),
+                exec_frame::Frame::Stderr(data) => return Ok(ExecOutput::Stderr(data)),
+                exec_frame::Frame::ExitCode(code) => return Ok(ExecOutput::Exit(code)),
+                exec_frame::Frame::Error(message) => {
+                    return Err(ClientError::Refused { operation: self.frames.operation.clone(), message });
                 }
-                Err(status) => return Err(ClientError::from_status(operation(), &status)),
+                // Only clients send these frames.
+                exec_frame::Frame::Start(_)
+                | exec_frame::Frame::Attach(_)
+                | exec_frame::Frame::Stdin(_)
+                | exec_frame::Frame::StdinClosed(_)
+                | exec_frame::Frame::Resize(_) => {}
             }
         }
+        let message = "the stream ended before the process did".to_owned();
+        Err(ClientError::Answer { operation: self.frames.operation.clone(), message })
     }
 }
 
@@ -217,8 +200,7 @@ pub enum PortEvent {
 /// Reads from a program in a pod. Dropping it closes the connection.
 #[derive(Debug)]
 pub struct PortReader {
-    frames: Streaming<PortFrame>,
-    operation: Operation,
+    frames: AnswerStream<PortFrame>,
 }
 
 impl PortReader {
@@ -227,20 +209,15 @@ impl PortReader {
     /// # Errors
     /// When nothing listens on the port, or the connection broke.
     pub async fn next(&mut self) -> Result<Option<PortEvent>, ClientError> {
-        loop {
-            match self.frames.message().await {
-                Ok(Some(PortFrame { frame: Some(port_frame::Frame::Data(data)) })) => {
-                    return Ok(Some(PortEvent::Data(data)));
-                }
-                Ok(Some(PortFrame { frame: Some(port_frame::Frame::Closed(_)) })) => {
-                    return Ok(Some(PortEvent::Closed));
-                }
+        while let Some(PortFrame { frame }) = self.frames.next().await? {
+            match frame {
+                Some(port_frame::Frame::Data(data)) => return Ok(Some(PortEvent::Data(data))),
+                Some(port_frame::Frame::Closed(_)) => return Ok(Some(PortEvent::Closed)),
                 // Only clients send a start. This build skips frames of unknown kinds.
-                Ok(Some(PortFrame { frame: Some(port_frame::Frame::Start(_)) | None })) => {}
-                Ok(None) => return Ok(None),
-                Err(status) => return Err(ClientError::from_status(self.operation.clone(), &status)),
+                Some(port_frame::Frame::Start(_)) | None => {}
             }
         }
+        Ok(None)
     }
 }
 
@@ -266,9 +243,8 @@ impl PortWriter {
 /// A copy of files out of a container or into it. Dropping it cancels the copy.
 #[derive(Debug)]
 pub struct Copy {
-    frames: Streaming<CopyFrame>,
+    frames: AnswerStream<CopyFrame>,
     sender: Option<mpsc::Sender<CopyFrame>>,
-    operation: Operation,
 }
 
 /// Sends files into a container. Dropping it before the frame `complete` cancels the copy.
@@ -301,15 +277,13 @@ impl Copy {
     /// # Errors
     /// When the copy failed, or the connection broke.
     pub async fn next(&mut self) -> Result<Option<copy_frame::Frame>, ClientError> {
-        loop {
-            match self.frames.message().await {
-                Ok(Some(CopyFrame { frame: Some(frame) })) => return Ok(Some(frame)),
-                // This build skips frames of unknown kinds.
-                Ok(Some(CopyFrame { frame: None })) => {}
-                Ok(None) => return Ok(None),
-                Err(status) => return Err(ClientError::from_status(self.operation.clone(), &status)),
+        while let Some(CopyFrame { frame }) = self.frames.next().await? {
+            // This build skips frames of unknown kinds.
+            if frame.is_some() {
+                return Ok(frame);
             }
         }
+        Ok(None)
     }
 }
 
@@ -319,10 +293,10 @@ impl Client {
     /// later frames.
     async fn open_duplex<F, A, Fut>(
         &self,
-        operation: &Operation,
+        operation: Operation,
         first: F,
         begin: impl Fn(PodAccessClient<Transport>, ReceiverStream<F>) -> Fut,
-    ) -> Result<(Streaming<A>, mpsc::Sender<F>), ClientError>
+    ) -> Result<(AnswerStream<A>, mpsc::Sender<F>), ClientError>
     where
         F: Clone,
         Fut: Future<Output = Result<Response<Streaming<A>>, Status>>,
@@ -334,7 +308,8 @@ impl Client {
             let begun = begin(PodAccessClient::new(channel), ReceiverStream::new(receiver));
             async move { Ok(begun.await?.map(|frames| (frames, sender))) }
         };
-        self.call(operation.clone(), Retry::NeverSent, call).await
+        let (stream, sender) = self.call(operation.clone(), Retry::NeverSent, call).await?;
+        Ok((AnswerStream { stream, operation }, sender))
     }
 
     /// Copies files out of a running container or into it.
@@ -346,8 +321,8 @@ impl Client {
         let operation = Operation::new(if start.upload { "copy to" } else { "copy from" }, what);
         let first = CopyFrame { frame: Some(copy_frame::Frame::Start(start)) };
         let (frames, sender) =
-            self.open_duplex(&operation, first, |mut access, frames| async move { access.copy(frames).await }).await?;
-        Ok(Copy { frames, sender: Some(sender), operation })
+            self.open_duplex(operation, first, |mut access, frames| async move { access.copy(frames).await }).await?;
+        Ok(Copy { frames, sender: Some(sender) })
     }
 
     /// Connects to a port of a pod's loopback interface. If nothing listens there, the first [`PortReader::next`]
@@ -360,9 +335,9 @@ impl Client {
         let operation = Operation::new("connect to a port of", what);
         let first = port_frame(port_frame::Frame::Start(start));
         let (frames, sender) = self
-            .open_duplex(&operation, first, |mut access, frames| async move { access.port_forward(frames).await })
+            .open_duplex(operation, first, |mut access, frames| async move { access.port_forward(frames).await })
             .await?;
-        Ok((PortReader { frames, operation }, PortWriter { frames: sender }))
+        Ok((PortReader { frames }, PortWriter { frames: sender }))
     }
 
     /// Reads a container's log.
@@ -373,7 +348,7 @@ impl Client {
         let operation = Operation::new("read the logs of", format!("Pod {}/{}", request.namespace, request.pod));
         let call = |channel| async { PodAccessClient::new(channel).logs(request.clone()).await };
         let stream = self.call(operation.clone(), Retry::Always, call).await?;
-        Ok(Logs { stream, missed_lines: 0, operation })
+        Ok(Logs { stream: AnswerStream { stream, operation }, missed_lines: 0 })
     }
 
     /// Starts a process in a container. With `start.stdin` its input comes from [`Exec::take_stdin`].
@@ -385,9 +360,9 @@ impl Client {
         let (with_stdin, with_terminal) = (start.stdin, start.tty);
         let first = frame(exec_frame::Frame::Start(start));
         let (frames, stdin) =
-            self.open_duplex(&operation, first, |mut access, frames| async move { access.exec(frames).await }).await?;
+            self.open_duplex(operation, first, |mut access, frames| async move { access.exec(frames).await }).await?;
         let terminal = with_terminal.then(|| stdin.clone());
-        Ok(Exec { frames, stdin: with_stdin.then_some(stdin), terminal, _idle_sender: None, operation })
+        Ok(Exec { frames, stdin: with_stdin.then_some(stdin), terminal, _idle_sender: None })
     }
 
     /// Attaches to the streams of a container's main process. The output begins now; with `start.from_start` it also
@@ -400,14 +375,13 @@ impl Client {
         let operation = Operation::new("attach to", format!("Pod {}/{}", start.namespace, start.pod));
         let with_stdin = start.stdin;
         let first = frame(exec_frame::Frame::Attach(start));
-        let (frames, sender) = self
-            .open_duplex(&operation, first, |mut access, frames| async move { access.attach(frames).await })
-            .await?;
+        let (frames, sender) =
+            self.open_duplex(operation, first, |mut access, frames| async move { access.attach(frames).await }).await?;
         let terminal = tty.then(|| sender.clone());
         // When the client's frames end, the API server ends the process's input. So the sender is kept even if the
         // client sends no input.
         let (stdin, idle_sender) = if with_stdin { (Some(sender), None) } else { (None, Some(sender)) };
-        Ok(Exec { frames, stdin, terminal, _idle_sender: idle_sender, operation })
+        Ok(Exec { frames, stdin, terminal, _idle_sender: idle_sender })
     }
 
     /// Loads an image archive into nodes. `data` yields the file's bytes in pieces of at most a few hundred KiB. If
@@ -448,10 +422,7 @@ impl Client {
             // value, and only the other arm remains.
             Ok(source) = failure => Err(ClientError::Input { operation, source: Arc::new(source) }),
             // If the other arm wins, dropping this call resets the stream, and the server discards the data.
-            answer = call => match answer {
-                Ok(answer) => Ok(answer.into_inner()),
-                Err(status) => Err(self.failure(operation, status)),
-            },
+            answer = call => answer.map(Response::into_inner).map_err(|status| self.failure(operation, status)),
         }
     }
 
@@ -515,7 +486,7 @@ impl Client {
         let request = ImageSaveRequest { nodes, image, images };
         let call = |channel| async { images_client(channel).save(request.clone()).await };
         let stream = self.call_for(IMAGES_TIMEOUT, operation.clone(), Retry::Always, call).await?;
-        Ok(ImageArchive { stream, operation })
+        Ok(ImageArchive { stream: AnswerStream { stream, operation } })
     }
 
     /// Makes nodes pull an image from its registry. If `request.nodes` is empty, every ready node pulls it.
@@ -526,7 +497,7 @@ impl Client {
         let operation = Operation::new("pull", format!("image {}", request.image));
         let call = |channel| async { images_client(channel).pull(request.clone()).await };
         let stream = self.call(operation.clone(), Retry::Always, call).await?;
-        Ok(ImagePull { stream, operation })
+        Ok(ImagePull { stream: AnswerStream { stream, operation } })
     }
 }
 

@@ -11,6 +11,7 @@ use minipod_proto::v1::{
     VerifiedBackups, VerifyBackupsRequest, destination_usage, measured_claims,
 };
 
+use crate::answers::AnswerStream;
 use crate::calls::subject;
 use crate::client::{Client, MAX_MESSAGE_BYTES};
 use crate::error::{ClientError, Operation};
@@ -85,16 +86,10 @@ impl Client {
     pub async fn read_backup(&self, backup: &BackupName) -> Result<Vec<BackupObject>, ClientError> {
         let call = |channel| async move { api(channel).read_backup(backup.clone()).await };
         let operation = Operation::new("read", backup_subject(backup));
-        let mut stream = self.call_for(READ_TIMEOUT, operation.clone(), Retry::Always, call).await?;
+        let stream = self.call_for(READ_TIMEOUT, operation.clone(), Retry::Always, call).await?;
         let mut objects = Vec::new();
-        loop {
-            match tokio::time::timeout(READ_TIMEOUT, stream.message()).await {
-                Ok(Ok(Some(object))) => objects.push(object),
-                Ok(Ok(None)) => return Ok(objects),
-                Ok(Err(status)) => return Err(ClientError::from_status(operation, &status)),
-                Err(_) => return Err(ClientError::Timeout { operation, seconds: READ_TIMEOUT.as_secs() }),
-            }
-        }
+        AnswerStream { stream, operation }.read_all(READ_TIMEOUT, |object| objects.push(object)).await?;
+        Ok(objects)
     }
 
     /// Deletes a backup. The API server deletes a backup of the cluster in all namespaces too.

@@ -9,6 +9,7 @@ use minipod_proto::v1::{
     InspectMembersRequest, InspectNodeRequest, InspectStoreRequest, MembersInspection, NodeInspection, StorePiece,
 };
 
+use crate::answers::AnswerStream;
 use crate::client::{Client, MAX_MESSAGE_BYTES};
 use crate::error::{ClientError, Operation};
 use crate::servers::Retry;
@@ -27,18 +28,11 @@ impl Client {
     ///
     /// # Errors
     /// The errors that every call has. After an error, `take` may have received only some of the pieces.
-    pub async fn inspect_store(&self, mut take: impl FnMut(StorePiece)) -> Result<(), ClientError> {
+    pub async fn inspect_store(&self, take: impl FnMut(StorePiece)) -> Result<(), ClientError> {
         let operation = Operation::new("inspect", "the store");
         let call = |channel| async move { api(channel).store(InspectStoreRequest {}).await };
-        let mut pieces = self.call(operation.clone(), Retry::Always, call).await?;
-        loop {
-            match tokio::time::timeout(TIMEOUT, pieces.message()).await {
-                Ok(Ok(Some(piece))) => take(piece),
-                Ok(Ok(None)) => return Ok(()),
-                Ok(Err(status)) => return Err(ClientError::from_status(operation, &status)),
-                Err(_) => return Err(ClientError::Timeout { operation, seconds: TIMEOUT.as_secs() }),
-            }
-        }
+        let stream = self.call(operation.clone(), Retry::Always, call).await?;
+        AnswerStream { stream, operation }.read_all(TIMEOUT, take).await
     }
 
     /// Reads the status of the store's members, and the hash of each member's content up to `revision`.

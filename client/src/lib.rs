@@ -20,6 +20,7 @@
 #![forbid(unsafe_code)]
 
 mod access;
+mod answers;
 pub mod cache;
 mod calls;
 mod claim_data;

@@ -10,8 +10,8 @@ use minipod_proto::v1::{
     StoreAddMemberRequest, StoreMember, StoreRemoveMemberRequest, StoreSnapshotPiece, StoreSnapshotRequest,
     StoreStatus, StoreStatusRequest,
 };
-use tonic::Streaming;
 
+use crate::answers::AnswerStream;
 use crate::client::Client;
 use crate::error::{ClientError, Operation};
 use crate::servers::Retry;
@@ -25,8 +25,7 @@ const MEMBERS_TIMEOUT: Duration = Duration::from_secs(30);
 /// A snapshot of the store that is being received. Dropping it ends the transfer.
 #[derive(Debug)]
 pub struct StoreSnapshot {
-    stream: Streaming<StoreSnapshotPiece>,
-    operation: Operation,
+    stream: AnswerStream<StoreSnapshotPiece>,
 }
 
 impl StoreSnapshot {
@@ -36,7 +35,7 @@ impl StoreSnapshot {
     /// When the connection breaks, or the store cannot be read any more. Then the snapshot is incomplete and cannot be
     /// used.
     pub async fn next(&mut self) -> Result<Option<StoreSnapshotPiece>, ClientError> {
-        self.stream.message().await.map_err(|status| ClientError::from_status(self.operation.clone(), &status))
+        self.stream.next().await
     }
 }
 
@@ -59,7 +58,7 @@ impl Client {
         let operation = Operation::new("save a snapshot of", "the store");
         let call = |channel| async { StoreAdminClient::new(channel).snapshot(StoreSnapshotRequest {}).await };
         let stream = self.call_for(SNAPSHOT_TIMEOUT, operation.clone(), Retry::Always, call).await?;
-        Ok(StoreSnapshot { stream, operation })
+        Ok(StoreSnapshot { stream: AnswerStream { stream, operation } })
     }
 
     /// Adds a member to the store and returns all members. For an embedded store, `member` is the member's name in

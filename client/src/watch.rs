@@ -2,13 +2,11 @@
 //!
 //! Every call can fail with `Unreachable`, `Unavailable`, `Timeout` or `Denied`, among others; see [`ClientError`].
 
-use std::marker::PhantomData;
-
 use futures_util::future::BoxFuture;
 use minipod_proto::v1::{Object, WatchEvent, WatchRequest, watch_event};
 use minipod_proto::{Kind, Resource};
-use tonic::Streaming;
 
+use crate::answers::AnswerStream;
 use crate::calls::{Query, typed};
 use crate::client::{Client, objects_client};
 use crate::error::{ClientError, Operation};
@@ -42,10 +40,8 @@ pub type ObjectChange = Change<Object>;
 /// A running watch. Dropping it ends the stream.
 #[derive(Debug)]
 pub struct Watch<T> {
-    stream: Streaming<WatchEvent>,
-    operation: Operation,
+    events: AnswerStream<WatchEvent>,
     convert: fn(Object, &Operation) -> Result<T, ClientError>,
-    kind: PhantomData<fn() -> T>,
 }
 
 impl<T> Watch<T> {
@@ -55,21 +51,18 @@ impl<T> Watch<T> {
     /// # Errors
     /// `Expired` when the store has compacted the revision. Any other error means that the stream broke.
     pub async fn next(&mut self) -> Result<Option<Change<T>>, ClientError> {
-        match self.stream.message().await {
-            Ok(Some(event)) => self.change(event).map(Some),
-            Ok(None) => Ok(None),
-            Err(status) => Err(ClientError::from_status(self.operation.clone(), &status)),
-        }
+        self.events.next().await?.map(|event| self.change(event)).transpose()
     }
 
     fn change(&self, event: WatchEvent) -> Result<Change<T>, ClientError> {
-        let wrong = |message: &str| ClientError::Answer { operation: self.operation.clone(), message: message.into() };
+        let operation = &self.events.operation;
+        let wrong = |message: &str| ClientError::Answer { operation: operation.clone(), message: message.into() };
         let kind = watch_event::Type::try_from(event.r#type).unwrap_or(watch_event::Type::Unknown);
         if kind == watch_event::Type::Bookmark {
             return Ok(Change { kind: ChangeKind::Bookmark, revision: event.revision });
         }
         let object = event.object.ok_or_else(|| wrong("an event without object"))?;
-        let object = (self.convert)(object, &self.operation)?;
+        let object = (self.convert)(object, operation)?;
         let kind = match kind {
             watch_event::Type::Added => ChangeKind::Added(object),
             watch_event::Type::Modified => ChangeKind::Modified(object),
@@ -104,7 +97,8 @@ impl Client {
 
     /// As [`Client::watch`], with a request for the kind `K`.
     pub(crate) async fn watch_from<K: Resource>(&self, request: WatchRequest) -> Result<Watch<K>, ClientError> {
-        self.open_watch(K::KIND, request, |object, operation| typed(object, || operation.clone())).await
+        let events = self.open_watch(K::KIND, request).await?;
+        Ok(Watch { events, convert: |object, operation| typed(object, || operation.clone()) })
     }
 
     /// As [`Client::watch`], for a kind that is known at run time.
@@ -112,28 +106,20 @@ impl Client {
     /// # Errors
     /// As [`Client::watch`].
     pub async fn watch_objects(&self, kind: Kind, query: &Query, revision: i64) -> Result<Watch<Object>, ClientError> {
-        self.open_watch(kind, WatchRequest { revision, ..request(kind, query) }, |object, _| Ok(object)).await
+        let events = self.open_watch(kind, WatchRequest { revision, ..request(kind, query) }).await?;
+        Ok(Watch { events, convert: |object, _| Ok(object) })
     }
 
-    async fn open_watch<T>(
+    fn open_watch(
         &self,
         kind: Kind,
         request: WatchRequest,
-        convert: fn(Object, &Operation) -> Result<T, ClientError>,
-    ) -> Result<Watch<T>, ClientError> {
-        let operation = Operation::new("watch", kind.plural());
-        let stream = self.send_watch(operation.clone(), request).await?;
-        Ok(Watch { stream, operation, convert, kind: PhantomData })
-    }
-
-    fn send_watch(
-        &self,
-        operation: Operation,
-        request: WatchRequest,
-    ) -> BoxFuture<'_, Result<Streaming<WatchEvent>, ClientError>> {
+    ) -> BoxFuture<'_, Result<AnswerStream<WatchEvent>, ClientError>> {
         Box::pin(async move {
+            let operation = Operation::new("watch", kind.plural());
             let call = |channel| async { objects_client(channel).watch(request.clone()).await };
-            self.call(operation, Retry::Always, call).await
+            let stream = self.call(operation.clone(), Retry::Always, call).await?;
+            Ok(AnswerStream { stream, operation })
         })
     }
 }
