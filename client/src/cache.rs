@@ -155,9 +155,7 @@ impl<K: Resource + Send + Sync + 'static> Reflector<K> {
         let table = Arc::new(RwLock::new(table));
         let (sender, status) = watch::channel(Status::default());
         let driver = Driver {
-            client: self.client,
-            query: self.query,
-            skips_routine_changes: self.skips_routine_changes,
+            reflector: self,
             table: Arc::clone(&table),
             subscriber,
             status: sender,
@@ -385,9 +383,7 @@ fn compare<K: Resource>(old: Option<Arc<K>>, new: Arc<K>) -> Vec<Delta<K>> {
 
 /// Performs the calls that the state machine names. Only the driver writes to the table.
 struct Driver<K> {
-    client: Client,
-    query: Query,
-    skips_routine_changes: bool,
+    reflector: Reflector<K>,
     table: Arc<RwLock<Table<K>>>,
     subscriber: Option<mpsc::Sender<Delta<K>>>,
     status: watch::Sender<Status>,
@@ -416,15 +412,16 @@ impl<K: Resource + Send + Sync + 'static> Driver<K> {
 
     /// Performs the state's call.
     async fn perform(&mut self, state: &State<K>) -> Input<K> {
+        let Reflector { client, query, .. } = &self.reflector;
         match state {
             State::Listing { page, .. } => {
-                let page = self.client.list_page(K::KIND, &self.query, page).await;
+                let page = client.list_page(K::KIND, query, page).await;
                 match page.and_then(|page| Ok((self.typed(page.items)?, page.revision, page.next))) {
                     Ok((items, revision, next)) => Input::Page { items, revision, next },
                     Err(error) => self.failed(&error),
                 }
             }
-            State::Opening { revision } => match self.client.watch_from(self.watch_request(*revision)).await {
+            State::Opening { revision } => match client.watch_from(self.watch_request(*revision)).await {
                 Ok(stream) => {
                     self.stream = Some(stream);
                     Input::Opened
@@ -449,12 +446,12 @@ impl<K: Resource + Send + Sync + 'static> Driver<K> {
     }
 
     fn watch_request(&self, revision: i64) -> WatchRequest {
-        let skip_routine_changes = self.skips_routine_changes;
-        WatchRequest { revision, skip_routine_changes, ..crate::watch::request(K::KIND, &self.query) }
+        let skip_routine_changes = self.reflector.skips_routine_changes;
+        WatchRequest { revision, skip_routine_changes, ..crate::watch::request(K::KIND, &self.reflector.query) }
     }
 
     fn typed(&self, objects: Vec<Object>) -> Result<Vec<K>, ClientError> {
-        objects.into_iter().map(|object| typed(object, || listing(K::KIND, &self.query))).collect()
+        objects.into_iter().map(|object| typed(object, || listing(K::KIND, &self.reflector.query))).collect()
     }
 
     fn failed(&self, error: &ClientError) -> Input<K> {
@@ -464,12 +461,7 @@ impl<K: Resource + Send + Sync + 'static> Driver<K> {
         } else {
             tracing::warn!(kind = K::KIND.name(), %error, "list-watch failed: trying again");
         }
-        let trouble = Some(error.to_string());
-        self.status.send_if_modified(|status| {
-            let changed = status.trouble != trouble;
-            status.trouble = trouble;
-            changed
-        });
+        self.status.send_modify(|status| status.trouble = Some(error.to_string()));
         Input::Failed { expired }
     }
 

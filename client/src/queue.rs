@@ -183,30 +183,26 @@ enum NextDue<K> {
 
 impl<K: Clone + Eq + Hash> Core<K> {
     fn add(&mut self, key: K, due: Instant) {
-        match self.entries.get_mut(&key) {
-            None => {
-                let state = KeyState::Waiting(self.enqueue(key.clone(), due));
-                self.entries.insert(key, Entry { state, backoff: None });
-            }
+        let backoff = match self.entries.get_mut(&key) {
+            None => None,
             Some(Entry { state: KeyState::InProgress(again), .. }) => {
-                *again = Some(again.map_or(due, |at| at.min(due)))
+                *again = Some(again.map_or(due, |at| at.min(due)));
+                return;
             }
-            Some(Entry { state: KeyState::Waiting(slot), .. }) if slot.0 <= due => {}
-            Some(Entry { state: KeyState::Waiting(slot), .. }) => {
-                let slot = *slot;
-                self.due.remove(&slot);
-                let slot = self.enqueue(key.clone(), due);
-                if let Some(entry) = self.entries.get_mut(&key) {
-                    entry.state = KeyState::Waiting(slot);
-                }
+            Some(Entry { state: KeyState::Waiting(slot), .. }) if slot.0 <= due => return,
+            Some(Entry { state: KeyState::Waiting(slot), backoff }) => {
+                self.due.remove(slot);
+                backoff.take()
             }
-        }
+        };
+        self.enqueue(key, due, backoff);
     }
 
-    fn enqueue(&mut self, key: K, due: Instant) -> Slot {
+    fn enqueue(&mut self, key: K, due: Instant, backoff: Option<Backoff>) {
         self.sequence += 1;
-        self.due.insert((due, self.sequence), key);
-        (due, self.sequence)
+        let slot = (due, self.sequence);
+        self.due.insert(slot, key.clone());
+        self.entries.insert(key, Entry { state: KeyState::Waiting(slot), backoff });
     }
 
     fn take(&mut self, now: Instant) -> NextDue<K> {
@@ -222,39 +218,25 @@ impl<K: Clone + Eq + Hash> Core<K> {
     }
 
     fn finish(&mut self, key: &K, outcome: Outcome, now: Instant) {
-        let Some(mut entry) = self.entries.remove(key) else { return };
-        let requeue_time = match entry.state {
-            KeyState::InProgress(again) => again,
-            KeyState::Waiting(_) => None,
-        };
-        let retry_time = match outcome {
-            Outcome::Done => {
-                entry.backoff = None;
-                None
+        let Some(entry) = self.entries.remove(key) else { return };
+        match outcome {
+            Outcome::Done => {}
+            Outcome::Again(wait) => self.add(key.clone(), now + wait),
+            Outcome::Failed => {
+                // If the key was added again during a job that failed, it still waits for its whole back-off.
+                let mut backoff = entry.backoff.unwrap_or_else(|| self.backoff.clone());
+                return self.enqueue(key.clone(), now + backoff.next_wait(), Some(backoff));
             }
-            Outcome::Again(wait) => {
-                entry.backoff = None;
-                Some(now + wait)
-            }
-            Outcome::Failed => Some(now + entry.backoff.get_or_insert_with(|| self.backoff.clone()).next_wait()),
-        };
-        let due = match (retry_time, requeue_time) {
-            // If the key was added again during a job that failed, it still waits for its whole back-off.
-            (Some(retry_time), _) if outcome == Outcome::Failed => Some(retry_time),
-            (Some(retry_time), Some(again)) => Some(retry_time.min(again)),
-            (one, other) => one.or(other),
-        };
-        if let Some(due) = due {
-            entry.state = KeyState::Waiting(self.enqueue(key.clone(), due));
-            self.entries.insert(key.clone(), entry);
+        }
+        if let KeyState::InProgress(Some(again)) = entry.state {
+            self.add(key.clone(), again);
         }
     }
 
     fn remove(&mut self, key: &K) {
         match self.entries.get_mut(key) {
             Some(Entry { state: KeyState::Waiting(slot), .. }) => {
-                let slot = *slot;
-                self.due.remove(&slot);
+                self.due.remove(slot);
                 self.entries.remove(key);
             }
             Some(Entry { state: KeyState::InProgress(again), backoff }) => (*again, *backoff) = (None, None),
