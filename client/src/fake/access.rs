@@ -1,9 +1,7 @@
 //! The services PodAccess and Images of the fake API server.
 
-use std::pin::Pin;
-
 use bytes::Bytes;
-use futures_util::{Stream, StreamExt, stream};
+use futures_util::{StreamExt, stream, stream::BoxStream};
 use minipod_component_base::grpc_service;
 use minipod_proto::Kind;
 use minipod_proto::v1::images_server::Images;
@@ -18,16 +16,16 @@ use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Request, Response, Status, Streaming};
 
-use super::Shared;
+use super::{Answer, Shared, State};
 
 /// Maximum number of frames that wait to be sent to the client.
 const EXEC_QUEUE: usize = 4;
 
-type LogsStream = Pin<Box<dyn Stream<Item = Result<LogChunk, Status>> + Send>>;
-type ExecStream = Pin<Box<dyn Stream<Item = Result<ExecFrame, Status>> + Send>>;
-type AttachStream = Pin<Box<dyn Stream<Item = Result<ExecFrame, Status>> + Send>>;
-type CopyStream = Pin<Box<dyn Stream<Item = Result<CopyFrame, Status>> + Send>>;
-type PortForwardStream = Pin<Box<dyn Stream<Item = Result<PortFrame, Status>> + Send>>;
+type LogsStream = BoxStream<'static, Result<LogChunk, Status>>;
+type ExecStream = BoxStream<'static, Result<ExecFrame, Status>>;
+type AttachStream = BoxStream<'static, Result<ExecFrame, Status>>;
+type CopyStream = BoxStream<'static, Result<CopyFrame, Status>>;
+type PortForwardStream = BoxStream<'static, Result<PortFrame, Status>>;
 
 grpc_service! {
     impl PodAccess for Shared {
@@ -46,7 +44,7 @@ grpc_service! {
 
 impl Shared {
     /// Sends the log that the test has set, in pieces of seven bytes.
-    async fn logs(&self, request: Request<LogsRequest>) -> Result<Response<LogsStream>, Status> {
+    async fn logs(&self, request: Request<LogsRequest>) -> Answer<LogsStream> {
         let request = request.into_inner();
         let mut state = self.call("logs")?;
         let key = format!("{}/{}/{}", request.namespace, request.pod, request.container);
@@ -62,10 +60,7 @@ impl Shared {
     }
 
     /// Port 7 sends all bytes back. Nothing listens on any other port.
-    async fn port_forward(
-        &self,
-        request: Request<Streaming<PortFrame>>,
-    ) -> Result<Response<PortForwardStream>, Status> {
+    async fn port_forward(&self, request: Request<Streaming<PortFrame>>) -> Answer<PortForwardStream> {
         let mut input = request.into_inner();
         drop(self.call("port_forward")?);
         let Some(PortFrame { frame: Some(port_frame::Frame::Start(start)) }) = input.message().await? else {
@@ -90,7 +85,7 @@ impl Shared {
 
     /// Records copies into containers, so that the test can inspect them. A copy out of a container returns the frames
     /// that the test has set, whatever the path.
-    async fn copy(&self, request: Request<Streaming<CopyFrame>>) -> Result<Response<CopyStream>, Status> {
+    async fn copy(&self, request: Request<Streaming<CopyFrame>>) -> Answer<CopyStream> {
         let mut input = request.into_inner();
         let out = self.call("copy")?.copy_out.clone();
         let Some(CopyFrame { frame: Some(copy_frame::Frame::Start(start)) }) = input.message().await? else {
@@ -121,7 +116,7 @@ impl Shared {
 
     /// With input, every container acts as `cat`, and exits with code 5 at the end of its input. Without input, it
     /// prints `attached` and exits with code 4.
-    async fn attach(&self, request: Request<Streaming<ExecFrame>>) -> Result<Response<AttachStream>, Status> {
+    async fn attach(&self, request: Request<Streaming<ExecFrame>>) -> Answer<AttachStream> {
         let mut input = request.into_inner();
         drop(self.call("attach")?);
         let Some(ExecFrame { frame: Some(Frame::Attach(start)) }) = input.message().await? else {
@@ -142,7 +137,7 @@ impl Shared {
 
     /// Knows the commands `cat`, `exit N`, `echo TEXT` and `err TEXT`. `err` prints to stderr and exits with code 1.
     /// Any other command fails to start.
-    async fn exec(&self, request: Request<Streaming<ExecFrame>>) -> Result<Response<ExecStream>, Status> {
+    async fn exec(&self, request: Request<Streaming<ExecFrame>>) -> Answer<ExecStream> {
         let mut input = request.into_inner();
         drop(self.call("exec")?);
         let Some(ExecFrame { frame: Some(Frame::Start(start)) }) = input.message().await? else {
@@ -194,6 +189,15 @@ fn frame(frame: Frame) -> ExecFrame {
     ExecFrame { frame: Some(frame) }
 }
 
+fn node_names(state: &State) -> impl Iterator<Item = String> {
+    state.objects.keys().filter(|(kind, _)| *kind == Kind::Node).map(|(_, key)| key.clone())
+}
+
+fn image_info(name: String, file: &[u8]) -> ImageInfo {
+    let size_bytes = i64::try_from(file.len()).unwrap_or(i64::MAX);
+    ImageInfo { names: vec![name], digest: "sha256:fake".into(), size_bytes, layers: 1, freed_bytes: None }
+}
+
 type SaveStream = ReceiverStream<Result<ImageChunk, Status>>;
 type PullStream = ReceiverStream<Result<ImagePullNews, Status>>;
 
@@ -211,7 +215,7 @@ grpc_service! {
 }
 
 impl Shared {
-    async fn load(&self, request: Request<Streaming<ImageLoadRequest>>) -> Result<Response<ImageLoadSummary>, Status> {
+    async fn load(&self, request: Request<Streaming<ImageLoadRequest>>) -> Answer<ImageLoadSummary> {
         let mut input = request.into_inner();
         drop(self.call("load")?);
         let Some(ImageLoadRequest { message: Some(image_load_request::Message::Start(start)) }) =
@@ -231,56 +235,40 @@ impl Shared {
             return Err(Status::cancelled("the load was broken off"));
         }
         let name = if start.name.is_empty() { "fake:latest".to_owned() } else { start.name.clone() };
-        let size_bytes = i64::try_from(file.len()).unwrap_or(i64::MAX);
-        let image =
-            ImageInfo { names: vec![name], digest: "sha256:fake".into(), size_bytes, layers: 1, freed_bytes: None };
+        let image = image_info(name, &file);
         let mut state = self.lock();
-        let nodes: Vec<String> = match start.nodes.is_empty() {
-            true => state.objects.keys().filter(|(kind, _)| *kind == Kind::Node).map(|(_, key)| key.clone()).collect(),
-            false => start.nodes.clone(),
-        };
+        let nodes = if start.nodes.is_empty() { node_names(&state).collect() } else { start.nodes.clone() };
         state.images.push((start, file));
         let per_node = |node| image_load_summary::PerNode { node, images: vec![image.clone()], error: String::new() };
         Ok(Response::new(ImageLoadSummary { nodes: nodes.into_iter().map(per_node).collect() }))
     }
 
-    async fn remove(&self, _: Request<ImageRemoveRequest>) -> Result<Response<ImageListSummary>, Status> {
+    async fn remove(&self, _: Request<ImageRemoveRequest>) -> Answer<ImageListSummary> {
         drop(self.call("remove_images")?);
         Ok(Response::new(ImageListSummary::default()))
     }
 
-    async fn save(&self, _: Request<ImageSaveRequest>) -> Result<Response<SaveStream>, Status> {
+    async fn save(&self, _: Request<ImageSaveRequest>) -> Answer<SaveStream> {
         drop(self.call("save_image")?);
         Err(Status::not_found("the fake keeps no image"))
     }
 
-    async fn pull(&self, _: Request<ImagePullRequest>) -> Result<Response<PullStream>, Status> {
+    async fn pull(&self, _: Request<ImagePullRequest>) -> Answer<PullStream> {
         drop(self.call("pull_image")?);
         Err(Status::failed_precondition("the fake knows no registry"))
     }
 
-    async fn prune(&self, _: Request<ImagePruneRequest>) -> Result<Response<ImageListSummary>, Status> {
+    async fn prune(&self, _: Request<ImagePruneRequest>) -> Answer<ImageListSummary> {
         let lag = self.call("prune_images")?.lag;
         tokio::time::sleep(lag).await;
         Ok(Response::new(ImageListSummary::default()))
     }
 
-    async fn list_images(&self, request: Request<ImageListRequest>) -> Result<Response<ImageListSummary>, Status> {
+    async fn list_images(&self, request: Request<ImageListRequest>) -> Answer<ImageListSummary> {
         let state = self.call("list_images")?;
         let wanted = request.into_inner().nodes;
-        let nodes = state.objects.keys().filter(|(kind, _)| *kind == Kind::Node).map(|(_, key)| key.clone());
-        let nodes = nodes.filter(|node| wanted.is_empty() || wanted.contains(node));
-        let images: Vec<ImageInfo> = state
-            .images
-            .iter()
-            .map(|(start, file)| ImageInfo {
-                names: vec![start.name.clone()],
-                digest: "sha256:fake".into(),
-                size_bytes: i64::try_from(file.len()).unwrap_or(i64::MAX),
-                layers: 1,
-                freed_bytes: None,
-            })
-            .collect();
+        let nodes = node_names(&state).filter(|node| wanted.is_empty() || wanted.contains(node));
+        let images: Vec<_> = state.images.iter().map(|(start, file)| image_info(start.name.clone(), file)).collect();
         let per_node = |node| image_list_summary::PerNode { node, images: images.clone(), error: String::new() };
         Ok(Response::new(ImageListSummary { nodes: nodes.map(per_node).collect() }))
     }

@@ -14,9 +14,7 @@ use minipod_proto::v1::{
 };
 use tonic::{Request, Response, Status};
 
-use super::{Fake, Shared};
-
-type Answer<T> = Result<Response<T>, Status>;
+use super::{Answer, Fake, Shared};
 
 #[derive(Debug, Default)]
 pub(super) struct Repositories {
@@ -53,17 +51,17 @@ impl Repositories {
 impl Fake {
     /// Adds a backup with its objects to all repositories. Until the first one, the fake's destinations cannot be read.
     pub fn put_backup(&self, summary: BackupSummary, objects: Vec<BackupObject>) {
-        self.lock().backups.all.push(StoredBackup { namespace: None, summary, objects });
+        self.shared.lock().backups.all.push(StoredBackup { namespace: None, summary, objects });
     }
 
     /// Adds a backup to one repository. The empty namespace stands for the cluster.
     pub fn put_backup_in(&self, namespace: &str, summary: BackupSummary, objects: Vec<BackupObject>) {
-        self.lock().backups.all.push(StoredBackup { namespace: Some(namespace.to_owned()), summary, objects });
+        self.shared.lock().backups.all.push(StoredBackup { namespace: Some(namespace.to_owned()), summary, objects });
     }
 
     /// Makes the calls fail that list, verify or prune the repository of a namespace.
     pub fn break_repository(&self, namespace: &str) {
-        self.lock().backups.broken.insert(namespace.to_owned());
+        self.shared.lock().backups.broken.insert(namespace.to_owned());
     }
 }
 

@@ -26,10 +26,12 @@ use tokio::net::TcpListener;
 use tokio::runtime::Runtime;
 use tokio::sync::watch;
 use tokio_stream::wrappers::TcpListenerStream;
-use tonic::{Code, Status};
+use tonic::{Code, Response, Status};
 
 use crate::client::Client;
 use crate::options::Options;
+
+type Answer<T> = Result<Response<T>, Status>;
 
 /// A running fake API server. Dropping it breaks every connection.
 #[derive(Debug)]
@@ -139,38 +141,38 @@ impl Fake {
     /// Creates or replaces an object without checks. Fills in only the uid, the creation time and the resourceVersion.
     /// Returns the revision.
     pub fn put(&self, object: impl Into<Object>) -> i64 {
-        let revision = self.lock().put(object.into());
-        self.changed();
+        let revision = self.shared.lock().put(object.into());
+        self.shared.changed();
         revision
     }
 
     /// Removes an object if it is there.
     pub fn remove(&self, kind: Kind, key: &str) {
-        self.lock().remove(kind, key);
-        self.changed();
+        self.shared.lock().remove(kind, key);
+        self.shared.changed();
     }
 
     /// The object as it is stored.
     #[must_use]
     pub fn stored(&self, kind: Kind, key: &str) -> Option<Object> {
-        self.lock().objects.get(&(kind, key.to_owned())).cloned()
+        self.shared.lock().objects.get(&(kind, key.to_owned())).cloned()
     }
 
     /// The last revision.
     #[must_use]
     pub fn revision(&self) -> i64 {
-        self.lock().revision
+        self.shared.lock().revision
     }
 
     /// Ends every open watch with UNAVAILABLE.
     pub fn break_streams(&self) {
-        self.lock().epoch += 1;
-        self.changed();
+        self.shared.lock().epoch += 1;
+        self.shared.changed();
     }
 
     /// Forgets the history. After that, a watch can continue only from the present revision.
     pub fn compact(&self) {
-        let mut state = self.lock();
+        let mut state = self.shared.lock();
         state.compacted = state.revision;
         state.history.clear();
         state.lists.clear();
@@ -178,71 +180,63 @@ impl Fake {
 
     /// Makes the next calls fail with these codes, in order.
     pub fn fail_next(&self, codes: &[Code]) {
-        self.lock().failures.extend(codes);
+        self.shared.lock().failures.extend(codes);
     }
 
     /// Ends all failures and delays that the test has set.
     pub fn heal(&self) {
-        let mut state = self.lock();
+        let mut state = self.shared.lock();
         state.failures.clear();
         state.lag = Duration::ZERO;
     }
 
     /// Delays each event of a watch by this time, and each answer of `prune_images`.
     pub fn lag(&self, lag: Duration) {
-        self.lock().lag = lag;
+        self.shared.lock().lag = lag;
     }
 
     /// Limits the number of objects in one page of a list.
     pub fn page(&self, objects: usize) {
-        self.lock().page = objects;
+        self.shared.lock().page = objects;
     }
 
     /// How often clients have made a call ("list", "watch", "get" …).
     #[must_use]
     pub fn calls(&self, name: &'static str) -> usize {
-        self.lock().calls.get(name).copied().unwrap_or(0)
+        self.shared.lock().calls.get(name).copied().unwrap_or(0)
     }
 
     /// Sets the log of a container, by `namespace/pod/container`.
     pub fn log(&self, key: &str, text: &str) {
-        self.lock().logs.insert(key.to_owned(), Bytes::copy_from_slice(text.as_bytes()));
+        self.shared.lock().logs.insert(key.to_owned(), Bytes::copy_from_slice(text.as_bytes()));
     }
 
     /// Makes every log end with the message that log rotation has deleted this number of lines.
     pub fn miss_lines(&self, lines: u64) {
-        self.lock().missed_lines = lines;
+        self.shared.lock().missed_lines = lines;
     }
 
     /// Sets the frames of every copy out of a container.
     pub fn copy_out(&self, frames: Vec<copy_frame::Frame>) {
-        self.lock().copy_out = frames;
+        self.shared.lock().copy_out = frames;
     }
 
     /// All complete copies into containers, each with its start frame.
     #[must_use]
     pub fn copied_in(&self) -> Vec<Vec<copy_frame::Frame>> {
-        self.lock().copied_in.clone()
+        self.shared.lock().copied_in.clone()
     }
 
     /// The log requests so far.
     #[must_use]
     pub fn log_requests(&self) -> Vec<LogsRequest> {
-        self.lock().log_requests.clone()
+        self.shared.lock().log_requests.clone()
     }
 
     /// The images that were loaded completely: the request and the bytes.
     #[must_use]
     pub fn images(&self) -> Vec<(ImageLoadStart, Vec<u8>)> {
-        self.lock().images.clone()
-    }
-
-    fn lock(&self) -> MutexGuard<'_, State> {
-        self.shared.lock()
-    }
-
-    fn changed(&self) {
-        self.shared.changed();
+        self.shared.lock().images.clone()
     }
 }
 

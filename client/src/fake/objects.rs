@@ -1,8 +1,5 @@
 //! The services Objects and Scheduling of the fake API server.
 
-use std::pin::Pin;
-
-use futures_util::Stream;
 use minipod_component_base::grpc_service;
 use minipod_proto::selector::{FieldSelector, LabelSelector};
 use minipod_proto::v1::objects_server::Objects;
@@ -18,12 +15,10 @@ use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Request, Response, Status};
 
-use super::{Event, Shared, State};
+use super::{Answer, Event, Shared, State};
 
 /// Length of a watcher's queue. It is short, so that tests also cover a full queue.
 const WATCHER_QUEUE: usize = 4;
-
-type Answer<T> = Result<Response<T>, Status>;
 
 /// The objects that a list or watch selects.
 struct Selection {
@@ -92,7 +87,6 @@ fn find(state: &State, kind: Kind, key: &str) -> Result<Object, Status> {
 /// Applies the defaults to an object that a client wants to write, and returns the object with its kind and key.
 fn prepare_write(object: Option<Object>) -> Result<(Object, Kind, String), Status> {
     let mut object = object.ok_or_else(|| Status::invalid_argument("object: required"))?;
-    object.set_type();
     minipod_proto::defaults::apply(&mut object);
     let kind = object.kind_of().ok_or_else(|| Status::invalid_argument("object: of unknown kind"))?;
     if let Some(meta) = object.meta_mut() {
@@ -153,7 +147,7 @@ impl Shared {
     }
 }
 
-type WatchStream = Pin<Box<dyn Stream<Item = Result<WatchEvent, Status>> + Send>>;
+type WatchStream = ReceiverStream<Result<WatchEvent, Status>>;
 
 grpc_service! {
     impl Objects for Shared {
@@ -398,7 +392,7 @@ impl Shared {
                 }
             }
         });
-        Ok(Response::new(Box::pin(ReceiverStream::new(receiver))))
+        Ok(Response::new(ReceiverStream::new(receiver)))
     }
 }
 
