@@ -61,12 +61,9 @@ impl Kubeconfig {
             resolved.login.token = Some(token.to_owned());
             return Ok(resolved);
         }
-        let files = Files { config: path };
-        let certificate = files.content(
-            ("client-certificate", &user.client_certificate),
-            ("client-certificate-data", &user.client_certificate_data),
-        )?;
-        let key = files.content(("client-key", &user.client_key), ("client-key-data", &user.client_key_data))?;
+        let certificate =
+            read_pem(path, "client-certificate", &user.client_certificate, &user.client_certificate_data)?;
+        let key = read_pem(path, "client-key", &user.client_key, &user.client_key_data)?;
         let login = &mut resolved.login;
         login.certificate = match (certificate, key) {
             (Some(certificate), Some(key)) => Some(KeyAndCertificate { certificate, key }),
@@ -74,8 +71,11 @@ impl Kubeconfig {
             (Some(_), None) => return Err(wrong("has no client-key")),
             (None, Some(_)) => return Err(wrong("has no client-certificate")),
         };
-        let token =
-            if user.token_file.is_empty() { user.token.clone() } else { files.read("tokenFile", &user.token_file)? };
+        let token = if user.token_file.is_empty() {
+            user.token.clone()
+        } else {
+            read_file(path, "tokenFile", &user.token_file)?
+        };
         login.token = Some(token.trim().to_owned()).filter(|token| !token.is_empty());
         if login.certificate.is_none() && login.token.is_none() {
             if user.exec.is_some() || user.auth_provider.is_some() {
@@ -102,10 +102,8 @@ impl Kubeconfig {
         let cluster = only(self.clusters.iter().filter(|cluster| cluster.name == *name), "cluster", name, path)?;
         let cluster = &cluster.ok_or_else(|| content(path, format!("there is no cluster {name:?}")))?.cluster;
         let wrong = |why: String| content(path, format!("cluster {name:?}: {why}"));
-        let authority = Files { config: path }.content(
-            ("certificate-authority", &cluster.certificate_authority),
-            ("certificate-authority-data", &cluster.certificate_authority_data),
-        )?;
+        let (file, data) = (&cluster.certificate_authority, &cluster.certificate_authority_data);
+        let authority = read_pem(path, "certificate-authority", file, data)?;
         let trust = match authority {
             _ if cluster.insecure_skip_tls_verify => Trust::Everybody,
             Some(authority) => Trust::Authorities(authority),
@@ -194,27 +192,18 @@ fn at_port_443(server: &str) -> Option<String> {
     (!host.contains('/') && host.rfind(':') <= host.rfind(']')).then(|| format!("https://{host}:443"))
 }
 
-/// Reads values that the kubeconfig either contains itself or refers to by a file name.
-struct Files<'a> {
-    config: &'a Path,
+/// Reads a value that either of two fields of the kubeconfig `config` can give. `field` has the path `file`. The field
+/// with the suffix `-data` has the content in base64 (`data`), and takes precedence.
+fn read_pem(config: &Path, field: &str, file: &str, data: &str) -> Result<Option<String>, KubeconfigError> {
+    if !data.is_empty() {
+        let decoded = base64::decode(data).and_then(|bytes| String::from_utf8(bytes).ok());
+        return decoded.map(Some).ok_or_else(|| content(config, format!("{field}-data is no base64 of a PEM text")));
+    }
+    if file.is_empty() { Ok(None) } else { read_file(config, field, file).map(Some) }
 }
 
-impl Files<'_> {
-    /// Reads a value that either of two fields can give. `file` has a path. `data` has the content in base64, and takes
-    /// precedence. Each argument is the field's name and the field's value.
-    fn content(&self, file: (&str, &str), data: (&str, &str)) -> Result<Option<String>, KubeconfigError> {
-        if !data.1.is_empty() {
-            let decoded = base64::decode(data.1).and_then(|bytes| String::from_utf8(bytes).ok());
-            let decoded =
-                decoded.ok_or_else(|| content(self.config, format!("{} is no base64 of a PEM text", data.0)))?;
-            return Ok(Some(decoded));
-        }
-        if file.1.is_empty() { Ok(None) } else { self.read(file.0, file.1).map(Some) }
-    }
-
-    fn read(&self, field: &str, file: &str) -> Result<String, KubeconfigError> {
-        let path = self.config.parent().unwrap_or(Path::new("")).join(file);
-        std::fs::read_to_string(&path)
-            .map_err(|error| content(self.config, format!("{field}: read {}: {error}", path.display())))
-    }
+fn read_file(config: &Path, field: &str, file: &str) -> Result<String, KubeconfigError> {
+    let path = config.parent().unwrap_or(Path::new("")).join(file);
+    std::fs::read_to_string(&path)
+        .map_err(|error| content(config, format!("{field}: read {}: {error}", path.display())))
 }

@@ -70,8 +70,9 @@ pub fn extended_role(existing: &ClusterRole, default: &ClusterRole) -> Result<Op
             role.rules.extend(rule::missing(&own, &default.rules));
         }
         (Some(own), Some(default)) => {
-            let lacks = |selector: &&_| !existing_selects(existing, selector);
-            own.cluster_role_selectors.extend(default.cluster_role_selectors.iter().filter(lacks).cloned());
+            let mut lacking = default.cluster_role_selectors.clone();
+            lacking.retain(|selector| !own.cluster_role_selectors.contains(selector));
+            own.cluster_role_selectors.extend(lacking);
         }
         (own @ None, Some(default)) if existing.rules.is_empty() => *own = Some(default.clone()),
         (None, Some(_)) => return Err(notice(existing, "rules of its own instead of an aggregationRule")),
@@ -115,10 +116,6 @@ fn notice(role: &ClusterRole, has: &str) -> String {
          default",
         role.metadata.name
     )
-}
-
-fn existing_selects(role: &ClusterRole, selector: &minipod_proto::v1::LabelSelector) -> bool {
-    role.aggregation_rule.iter().any(|rule| rule.cluster_role_selectors.contains(selector))
 }
 
 /// Whether an annotation keeps this object from being reconciled.

@@ -44,11 +44,8 @@ impl PolicyRule {
             let subresource = wanted.split_once('/').map_or("", |(_, subresource)| subresource);
             self.resources.iter().any(|own| resource_matches(own, wanted, subresource))
         };
-        let names = if other.resource_names.is_empty() {
-            self.resource_names.is_empty()
-        } else {
-            self.resource_names.is_empty() || contains_all(&self.resource_names, &other.resource_names)
-        };
+        let names = self.resource_names.is_empty()
+            || (!other.resource_names.is_empty() && contains_all(&self.resource_names, &other.resource_names));
         names
             && all(&self.verbs, &other.verbs)
             && all(&self.api_groups, &other.api_groups)

@@ -74,8 +74,7 @@ impl OwnCertificate {
     pub fn of_user(pem: &KeyAndCertificate) -> Result<Arc<OwnCertificate>, TlsError> {
         let chain = certificates("certificate", &pem.certificate)?;
         let Some(own) = chain.first().and_then(|own| Version1::parse(own)) else { return OwnCertificate::new(pem) };
-        let key = provider().key_provider.load_private_key(private_key(pem)?);
-        let key = key.map_err(|error| TlsError::Unusable(error.to_string()))?;
+        let key = provider().key_provider.load_private_key(private_key(pem)?).map_err(unusable)?;
         if key.public_key().is_some_and(|public| public != own.key()) {
             return Err(TlsError::Unusable("the key does not belong to the certificate".to_owned()));
         }
@@ -112,6 +111,10 @@ impl ResolvesClientCert for OwnCertificate {
     }
 }
 
+fn unusable(error: impl fmt::Display) -> TlsError {
+    TlsError::Unusable(error.to_string())
+}
+
 fn provider() -> Arc<CryptoProvider> {
     let mut provider = rustls::crypto::ring::default_provider();
     // Go prefers this suite too. Processors have instructions for its SHA-256, and few have any for SHA-384.
@@ -138,7 +141,7 @@ fn certified(pem: &KeyAndCertificate) -> Result<CertifiedKey, TlsError> {
     if chain.first().is_some_and(|own| Version1::parse(own).is_some()) {
         return Err(TlsError::Unusable(format!("the certificate has X.509 version 1; {REMEDY}")));
     }
-    CertifiedKey::from_der(chain, private_key(pem)?, &provider()).map_err(|error| TlsError::Unusable(error.to_string()))
+    CertifiedKey::from_der(chain, private_key(pem)?, &provider()).map_err(unusable)
 }
 
 fn private_key(pem: &KeyAndCertificate) -> Result<PrivateKeyDer<'static>, TlsError> {
@@ -211,7 +214,7 @@ impl ClientCertificates {
     pub fn of(authorities: &str) -> Result<Arc<ClientCertificates>, TlsError> {
         let verifier = WebPkiClientVerifier::builder_with_provider(roots(authorities)?, provider()).build();
         Ok(Arc::new(ClientCertificates {
-            usual: verifier.map_err(|error| TlsError::Unusable(error.to_string()))?,
+            usual: verifier.map_err(unusable)?,
             authorities: certificates("CA certificate", authorities)?,
             algorithms: provider().signature_verification_algorithms,
         }))
@@ -283,9 +286,10 @@ impl ClientCertVerifier for ClientCertificates {
         certificate: &CertificateDer<'_>,
         signed: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, Error> {
-        self.usual
-            .verify_tls13_signature(message, certificate, signed)
-            .or_else(|error| Version1::parse(certificate).ok_or(error)?.verify_tls13(message, signed, &self.algorithms))
+        self.usual.verify_tls13_signature(message, certificate, signed).or_else(|error| {
+            let old = Version1::parse(certificate).ok_or(error)?;
+            rustls::crypto::verify_tls13_signature_with_raw_key(message, &old.key(), signed, &self.algorithms)
+        })
     }
 
     fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
@@ -312,7 +316,7 @@ pub fn strict_server(own: Arc<OwnCertificate>, authorities: &str) -> Result<Arc<
 fn server_with(own: Arc<OwnCertificate>, clients: Arc<dyn ClientCertVerifier>) -> Result<Arc<ServerConfig>, TlsError> {
     let config =
         ServerConfig::builder_with_details(provider(), Arc::new(WallClock)).with_safe_default_protocol_versions();
-    let config = config.map_err(|error| TlsError::Unusable(error.to_string()))?;
+    let config = config.map_err(unusable)?;
     let mut config = config.with_client_cert_verifier(clients).with_cert_resolver(own);
     // Session resumption is off. A resumed session keeps the client's certificate from the first handshake, so the
     // server would never see a renewed certificate.
@@ -353,21 +357,20 @@ impl fmt::Debug for Trust {
 /// # Errors
 /// When the authorities cannot be read.
 pub fn client(trust: &Trust, own: Option<Arc<OwnCertificate>>) -> Result<Arc<ClientConfig>, TlsError> {
-    let unusable = |error: &dyn fmt::Display| TlsError::Unusable(error.to_string());
     let config =
         ClientConfig::builder_with_details(provider(), Arc::new(WallClock)).with_safe_default_protocol_versions();
-    let config = config.map_err(|error| unusable(&error))?;
+    let config = config.map_err(unusable)?;
     let algorithms = provider().signature_verification_algorithms;
     let accepting = |accepted| Arc::new(ServerVerifier { accepted, algorithms });
     let verifier: Arc<dyn ServerCertVerifier> = match trust {
         Trust::Authorities(pem) => accepting(Accepted::Issued {
-            authorities: verifier_of(roots(pem)?).map_err(|error| unusable(&error))?,
+            authorities: verifier_of(roots(pem)?).map_err(unusable)?,
             pinned: certificates("CA certificate", pem)?,
         }),
         Trust::System => {
             let mut roots = RootCertStore::empty();
             roots.add_parsable_certificates(rustls_native_certs::load_native_certs().certs);
-            verifier_of(Arc::new(roots)).map_err(|error| unusable(&error))?
+            verifier_of(Arc::new(roots)).map_err(unusable)?
         }
         Trust::Fingerprint(fingerprint) => accepting(Accepted::Fingerprint(*fingerprint)),
         Trust::Everybody => accepting(Accepted::All),

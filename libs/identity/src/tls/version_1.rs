@@ -4,7 +4,7 @@
 use rustls::{
     CertificateError, DigitallySignedStruct, Error,
     client::danger::HandshakeSignatureValid,
-    crypto::{WebPkiSupportedAlgorithms, verify_tls13_signature_with_raw_key},
+    crypto::WebPkiSupportedAlgorithms,
     pki_types::{CertificateDer, SignatureVerificationAlgorithm, SubjectPublicKeyInfoDer, UnixTime},
 };
 use webpki::RawPublicKeyEntity;
@@ -70,16 +70,6 @@ impl<'a> Version1<'a> {
             }
             _ => Err(CertificateError::BadSignature.into()),
         }
-    }
-
-    /// The same for TLS 1.3.
-    pub fn verify_tls13(
-        &self,
-        message: &[u8],
-        signed: &DigitallySignedStruct,
-        algorithms: &WebPkiSupportedAlgorithms,
-    ) -> Result<HandshakeSignatureValid, Error> {
-        verify_tls13_signature_with_raw_key(message, &self.key(), signed, algorithms)
     }
 }
 
