@@ -6,11 +6,11 @@ use minipod_proto::v1::{Document, Object, ObjectMeta};
 use minipod_proto::{Kind, Resource};
 use minipod_volume_binding::Inventory;
 
-/// A document of the kind at `INDEX` in [`Inventory::KINDS`]. A reflector takes the kind from the type.
+/// A document of the kind at `INDEX` in [`Kind::ALL`]. A reflector takes the kind from the type.
 #[derive(Clone, PartialEq, prost::Message)]
-struct Watched<const INDEX: usize> {
+pub(crate) struct Watched<const INDEX: usize> {
     #[prost(message, required, tag = "1")]
-    document: Document,
+    pub document: Document,
 }
 
 /// A change of one object.
@@ -23,11 +23,11 @@ pub(crate) struct Change {
 
 /// One watch for each kind.
 pub(crate) struct StorageWatch(
-    Deltas<Watched<0>>,
-    Deltas<Watched<1>>,
-    Deltas<Watched<2>>,
-    Deltas<Watched<3>>,
-    Deltas<Watched<4>>,
+    Deltas<Watched<{ Inventory::KINDS[0] as usize }>>,
+    Deltas<Watched<{ Inventory::KINDS[1] as usize }>>,
+    Deltas<Watched<{ Inventory::KINDS[2] as usize }>>,
+    Deltas<Watched<{ Inventory::KINDS[3] as usize }>>,
+    Deltas<Watched<{ Inventory::KINDS[4] as usize }>>,
 );
 
 impl StorageWatch {
@@ -68,7 +68,7 @@ fn change<const INDEX: usize>(delta: &Delta<Watched<INDEX>>) -> Option<Change> {
 }
 
 impl<const INDEX: usize> Resource for Watched<INDEX> {
-    const KIND: Kind = Inventory::KINDS[INDEX];
+    const KIND: Kind = Kind::ALL[INDEX];
 
     fn meta(&self) -> &ObjectMeta {
         self.document.meta()
