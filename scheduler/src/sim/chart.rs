@@ -18,14 +18,13 @@ pub type Chart = (String, String);
 /// An SVG that is being written.
 struct Svg {
     body: String,
-    height: f64,
     title: String,
     about: String,
 }
 
 impl Svg {
     fn new(title: &str, about: &str) -> Svg {
-        let mut svg = Svg { body: String::new(), height: 0.0, title: title.into(), about: about.into() };
+        let mut svg = Svg { body: String::new(), title: title.into(), about: about.into() };
         svg.text(20.0, 28.0, title, Text { size: 16, bold: true, ..START });
         svg.text(20.0, 47.0, about, Text { colour: "#555555", ..START });
         svg
@@ -87,8 +86,8 @@ impl Svg {
         let _ = writeln!(self.body, "<polygon points=\"{}\" fill=\"{colour}\"/>", points.join(" "));
     }
 
-    fn finish(self) -> String {
-        let (height, title, about) = (self.height, escape(&self.title), escape(&self.about));
+    fn finish(self, height: f64) -> String {
+        let (title, about) = (escape(&self.title), escape(&self.about));
         format!(
             "<svg xmlns=\"http://www.w3.org/2000/svg\" viewBox=\"0 0 {WIDTH} {height:.0}\" role=\"img\" aria-labelledby=\"title about\" \
              font-family=\"system-ui, -apple-system, 'Segoe UI', Roboto, 'DejaVu Sans', sans-serif\">\n\
@@ -222,7 +221,6 @@ pub type Series = (String, Vec<(f64, f64)>);
 pub fn lines(title: &str, about: &str, x: &Axis, y: &Axis, all: &[Series]) -> String {
     let mut svg = Svg::new(title, about);
     let (left, right, top, bottom) = (70.0, WIDTH - 180.0, 66.0, 330.0);
-    svg.height = 385.0;
     let points = || all.iter().flat_map(|(_, points)| points);
     let across = Scale::new(x, points().map(|point| point.0), (left, right));
     let up = Scale::new(y, points().map(|point| point.1), (bottom, top));
@@ -252,7 +250,7 @@ pub fn lines(title: &str, about: &str, x: &Axis, y: &Axis, all: &[Series]) -> St
         svg.mark((right + 31.0, row), at, colour);
         svg.text(right + 54.0, row + 4.0, name, START);
     }
-    svg.finish()
+    svg.finish(385.0)
 }
 
 fn legend(svg: &mut Svg, y: f64, names: &[(&str, &str)], marks: bool) {
@@ -296,8 +294,7 @@ pub fn stacked(title: &str, about: &str, parts: &[(&str, &str)], rows: &[(String
     for tick in [0.0, 0.25, 0.5, 0.75, 1.0] {
         svg.text(left + tick * (right - left), bottom + 14.0, &format!("{:.0} %", tick * 100.0), MIDDLE);
     }
-    svg.height = bottom + 28.0;
-    svg.finish()
+    svg.finish(bottom + 28.0)
 }
 
 /// The colour of free capacity.
@@ -327,8 +324,7 @@ pub fn dots(title: &str, about: &str, x: &Axis, names: &[&str], rows: &[(String,
         }
     }
     svg.text((left + right) / 2.0, bottom + 38.0, &x.label, MIDDLE);
-    svg.height = bottom + 54.0;
-    svg.finish()
+    svg.finish(bottom + 54.0)
 }
 
 /// The name of a panel, and its points. Each point has a time and two shares from 0 to 1.
@@ -374,8 +370,7 @@ pub fn areas(title: &str, about: &str, x: &str, names: [&str; 2], panels: &[Pane
     }
     let bottom = 112.0 + (high + gap) * panels.len().div_ceil(2) as f64;
     svg.text(WIDTH / 2.0, bottom - 8.0, x, MIDDLE);
-    svg.height = bottom + 8.0;
-    svg.finish()
+    svg.finish(bottom + 8.0)
 }
 
 /// A panel with a bar for each row.
@@ -416,8 +411,7 @@ pub fn bars(title: &str, about: &str, panels: &[Bars]) -> String {
             }
         }
     }
-    svg.height = top + 26.0 * rows as f64 + 16.0;
-    svg.finish()
+    svg.finish(top + 26.0 * rows as f64 + 16.0)
 }
 
 #[cfg(test)]

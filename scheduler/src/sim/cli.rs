@@ -273,13 +273,10 @@ impl Common {
     /// Builds the setup of a study from the common flags. `by_default` and `hoard_timeout_us` are the study's defaults
     /// for `--strategies` and `--hoard-timeout`.
     fn setup(&self, by_default: &[&str], hoard_timeout_us: u64) -> Result<Setup, String> {
-        let mut strategies = self.strategies.clone();
-        if strategies.is_empty() {
-            strategies = by_default.iter().map(|name| (*name).to_owned()).collect();
-        }
-        for name in &strategies {
-            strategy::find(name)?;
-        }
+        let given: Vec<&str> = self.strategies.iter().map(String::as_str).collect();
+        let names = if given.is_empty() { by_default } else { &given };
+        let strategies = names.iter().map(|&name| Ok((name.to_owned(), strategy::find(name)?)));
+        let strategies = strategies.collect::<Result<_, String>>()?;
         let time = DecisionTime {
             job_us: self.job_decision,
             service_us: self.service_decision.unwrap_or(self.job_decision),
@@ -293,10 +290,6 @@ impl Common {
             profile: self.profile,
         };
         Ok(Setup { strategies, options, seed: self.seed })
-    }
-
-    fn compare_all(&self) -> Result<Setup, String> {
-        self.setup(&strategy::STANDARD, Options::default().hoard_timeout_us)
     }
 
     /// The main parameters of the study, for the JSON file.
@@ -314,23 +307,22 @@ impl Common {
     }
 }
 
-fn to_json(study: &str, parameters: Value, results: &impl Serialize) -> Result<Value, String> {
-    let results = serde_json::to_value(results).map_err(|error| error.to_string())?;
-    Ok(json!({ "study": study, "parameters": parameters, "results": results }))
+fn to_json(study: &str, parameters: Value, results: &impl Serialize) -> Value {
+    json!({ "study": study, "parameters": parameters, "results": results })
 }
 
 /// Runs the strategies on one workload.
 fn compare(prefix: &str, workload: &Workload, common: &Common) -> Result<Findings, String> {
-    let setup = common.compare_all()?;
+    let setup = common.setup(&strategy::STANDARD, Options::default().hoard_timeout_us)?;
     if workload.jobs.is_empty() {
         return Err(format!("{}: no job is left that these nodes could run", workload.name));
     }
     let main = workload.main_resource();
     let about = format!("{}, offered load {:.2}", workload.name, workload.load()[main]);
-    let outcomes = setup.compare(workload, Span::arrivals(workload))?;
+    let outcomes = setup.compare(workload, Span::arrivals(workload));
     Ok(Findings {
         text: format!("{about}; until the last job has come; waits in seconds\n{}", table::comparison(&outcomes)),
-        json: to_json(prefix, common.parameters(&setup), &outcomes)?,
+        json: to_json(prefix, common.parameters(&setup), &outcomes),
         charts: figures::comparison(prefix, &about, &outcomes),
     })
 }
@@ -388,7 +380,7 @@ impl Trace {
             &format!("\nThe same pods, without times, mean of {} orders\n{}", self.runs, table::packing(&packing));
         findings.json = json!([
             findings.json,
-            to_json("trace-packing", json!({ "seed": self.common.seed, "runs": self.runs }), &packing)?
+            to_json("trace-packing", json!({ "seed": self.common.seed, "runs": self.runs }), &packing)
         ]);
         findings.charts.extend(figures::packing("trace-packing", &workload.name, &packing));
         Ok(findings)
@@ -401,22 +393,17 @@ impl Mix {
         let about = format!("{}, offered load {:.2}", workload.name, self.load);
         let names = ["opt-fit-inc", "opt-fit-all", "opt-seq-inc", "opt-seq-all", "minipod"];
         let setup = self.common.setup(&names, Options::default().hoard_timeout_us)?;
-        let apart = Setup {
-            options: Options { schedulers: setup.options.schedulers.max(2), ..setup.options },
-            ..setup.clone()
-        };
         let times: Vec<f64> = self.service_decisions.iter().map(|at| *at as f64 / SECOND_US as f64).collect();
         let counts: Vec<usize> = self.scheduler_counts.iter().map(|count| usize::from(*count)).collect();
         // The runs by decision time need a scheduler that handles only services. minipod's schedulers handle both
         // services and batch jobs, so only the optimistic strategies take part.
-        let kinds = Setup {
-            strategies: apart.strategies.iter().filter(|name| name.starts_with("opt-")).cloned().collect(),
-            ..apart
-        };
-        let by_time = study::by_decision_time(&kinds, &workload, &times)?;
+        let mut kinds = setup.clone();
+        kinds.options.schedulers = setup.options.schedulers.max(2);
+        kinds.strategies.retain(|(name, _)| name.starts_with("opt-"));
+        let by_time = study::by_decision_time(&kinds, &workload, &times);
         let slow = DecisionTime { job_us: self.slow_decision, service_us: self.slow_decision, ..setup.options.time };
         let slow = Setup { options: Options { time: slow, ..setup.options }, ..setup.clone() };
-        let by_count = study::by_schedulers(&slow, &workload, &counts)?;
+        let by_count = study::by_schedulers(&slow, &workload, &counts);
         let mut charts = figures::decision_time(&about, &by_time);
         let slow_s = self.slow_decision as f64 / SECOND_US as f64;
         charts.extend(figures::schedulers(&format!("{about}, {slow_s} s for each decision"), &by_count));
@@ -430,7 +417,7 @@ impl Mix {
                 "mix",
                 self.common.parameters(&setup),
                 &json!({ "by_decision_time": by_time, "by_schedulers": by_count }),
-            )?,
+            ),
             charts,
         })
     }
@@ -440,12 +427,12 @@ impl TwoNode {
     fn run(&self) -> Result<Findings, String> {
         let setup = self.common.setup(&strategy::STANDARD, 30 * SECOND_US)?;
         let pairs: Vec<usize> = self.pairs.iter().map(|pairs| usize::from(*pairs)).collect();
-        let results = study::two_node(&setup, &pairs, self.runs, self.limit)?;
+        let results = study::two_node(&setup, &pairs, self.runs, self.limit);
         let about =
             "App 1 GiB + LogCollector 0.5 GiB, together, on Node_A 1.25 GiB and Node_B 2 GiB; each pair runs for 60 s";
         Ok(Findings {
             text: format!("{about}; {} interleavings\n{}", self.runs, table::two_node(&results)),
-            json: to_json("two-node", self.common.parameters(&setup), &results)?,
+            json: to_json("two-node", self.common.parameters(&setup), &results),
             charts: figures::two_node(&results),
         })
     }
@@ -463,7 +450,7 @@ impl Packing {
         let parameters = json!({ "seed": self.common.seed, "nodes": self.nodes, "pods": self.pods, "runs": self.runs });
         Ok(Findings {
             text: format!("{about}\n{}", table::packing(&results)),
-            json: to_json("packing", parameters, &results)?,
+            json: to_json("packing", parameters, &results),
             charts: figures::packing("packing", &about, &results),
         })
     }

@@ -80,5 +80,5 @@ pub fn run(workload: &Workload, strategy: &mut dyn Strategy, span: Span, seed: u
     if let Err(problem) = world.check() {
         panic!("{}: {problem}", strategy.name());
     }
-    Outcome::of(strategy.name(), &world)
+    Outcome::of(strategy.name(), workload, &world)
 }

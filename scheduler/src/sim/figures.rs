@@ -89,44 +89,25 @@ fn series(points: &[Point], metric: impl Fn(&Outcome) -> f64) -> Vec<Series> {
 /// Charts of conflicts and of the load on the services' scheduler, by the time that a decision on a service takes.
 pub fn decision_time(workload: &str, points: &[Point]) -> Vec<Chart> {
     let x = Axis::log("seconds to decide on a service (logarithmic)");
-    let conflicts = series(points, |one| one.conflict_fraction_service);
-    let busy = series(points, |one| one.busyness_by_scheduler.first().copied().unwrap_or(0.0));
     let y = Axis::log("conflicted tries per service (logarithmic)");
-    vec![
-        (
-            "mix-conflicts".into(),
-            chart::lines("Services decided on again because of conflicts", workload, &x, &y, &conflicts),
-        ),
-        (
-            "mix-busyness".into(),
-            chart::lines(
-                "Busyness of the services' scheduler",
-                workload,
-                &x,
-                &Axis::linear("share of time spent deciding"),
-                &busy,
-            ),
-        ),
-    ]
+    let conflicts = series(points, |run| run.conflict_fraction_service);
+    let conflicts = chart::lines("Services decided on again because of conflicts", workload, &x, &y, &conflicts);
+    let y = Axis::linear("share of time spent deciding");
+    let busy = series(points, |run| run.busyness_by_scheduler.first().copied().unwrap_or(0.0));
+    let busy = chart::lines("Busyness of the services' scheduler", workload, &x, &y, &busy);
+    vec![("mix-conflicts".into(), conflicts), ("mix-busyness".into(), busy)]
 }
 
 /// Charts of conflicts and waits, by the number of schedulers.
 pub fn schedulers(workload: &str, points: &[Point]) -> Vec<Chart> {
     let x = Axis::linear("schedulers side by side");
-    let conflicts = series(points, |one| one.conflict_fraction);
-    let waits = series(points, |one| one.wait.mean_s.max(LEAST_WAIT_S));
-    let (conflicts_axis, waits_axis) =
-        (Axis::linear("conflicted tries per job"), Axis::log("mean wait, seconds (logarithmic)"));
-    vec![
-        (
-            "mix-schedulers".into(),
-            chart::lines("Conflicts by number of schedulers", workload, &x, &conflicts_axis, &conflicts),
-        ),
-        (
-            "mix-schedulers-wait".into(),
-            chart::lines("Waiting by number of schedulers", workload, &x, &waits_axis, &waits),
-        ),
-    ]
+    let y = Axis::linear("conflicted tries per job");
+    let conflicts = series(points, |run| run.conflict_fraction);
+    let conflicts = chart::lines("Conflicts by number of schedulers", workload, &x, &y, &conflicts);
+    let y = Axis::log("mean wait, seconds (logarithmic)");
+    let waits = series(points, |run| run.wait.mean_s.max(LEAST_WAIT_S));
+    let waits = chart::lines("Waiting by number of schedulers", workload, &x, &y, &waits);
+    vec![("mix-schedulers".into(), conflicts), ("mix-schedulers-wait".into(), waits)]
 }
 
 /// Charts of how full the nodes got, and of the largest pod that still fitted.

@@ -146,18 +146,13 @@ impl Workload {
     /// Removes the jobs that do not fit on the empty cluster, and returns their number.
     pub fn drop_impossible(&mut self) -> usize {
         let before = self.jobs.len();
-        let nodes = std::mem::take(&mut self.nodes);
         self.jobs.retain(|job| {
             let (unit, mut left) = (job.unit(), job.count as usize);
-            for node in &nodes {
+            self.nodes.iter().any(|node| {
                 left -= unit.how_often(node, left);
-                if left == 0 {
-                    return true;
-                }
-            }
-            false
+                left == 0
+            })
         });
-        self.nodes = nodes;
         before - self.jobs.len()
     }
 }

@@ -6,7 +6,7 @@
 
 use serde::Serialize;
 
-use super::job::{NAMES, RESOURCES};
+use super::job::{NAMES, RESOURCES, Workload};
 use super::world::{Account, World};
 
 /// Waiting times in seconds.
@@ -105,10 +105,10 @@ pub struct Outcome {
 
 impl Outcome {
     /// Computes the statistics at the end of a run.
-    pub fn of(strategy: String, world: &World) -> Outcome {
-        let (now_us, main) = (world.now_us(), world.main_resource());
+    pub fn of(strategy: String, workload: &Workload, world: &World) -> Outcome {
+        let (now_us, main) = (world.now_us(), workload.main_resource());
         let arrived: Vec<u32> =
-            (0..world.job_count() as u32).filter(|job| world.job(*job).submit_us <= now_us).collect();
+            (0..workload.jobs.len() as u32).filter(|job| world.job(*job).submit_us <= now_us).collect();
         let waits = arrived.iter().map(|job| {
             let until = world.complete_us(*job).unwrap_or(now_us);
             (until - world.job(*job).submit_us) as f64 / 1e6
@@ -138,7 +138,7 @@ impl Outcome {
             busyness: busy.iter().sum::<f64>() / busy.len().max(1) as f64,
             busyness_by_scheduler: busy,
             decisions_lost: ratio(decisions.lost_us, decisions.busy_us.iter().sum()),
-            series: world.series().shares(world.capacity().0[main]),
+            series: world.series(),
         }
     }
 }

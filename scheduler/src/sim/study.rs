@@ -8,14 +8,14 @@ use super::job::{Amounts, SECOND_US, Workload};
 use super::outcome::Outcome;
 use super::packing::{self, Filler, Packing};
 use super::rng::Rng;
-use super::strategy::{self, Options};
+use super::strategy::{Maker, Options};
 use super::workload;
 
 /// The strategies to compare, with their options.
 #[derive(Debug, Clone)]
 pub struct Setup {
-    /// Names of the strategies, as in `strategy::ALL`.
-    pub strategies: Vec<String>,
+    /// The name of each strategy, and the function that makes it.
+    pub strategies: Vec<(String, Maker)>,
     /// The options of all strategies.
     pub options: Options,
     /// Seed of the strategies' random numbers.
@@ -24,23 +24,17 @@ pub struct Setup {
 
 impl Setup {
     /// Runs a workload with each strategy.
-    ///
-    /// # Errors
-    /// When a strategy is not known.
-    pub fn compare(&self, workload: &Workload, span: Span) -> Result<Vec<Outcome>, String> {
-        let run = |name: &String| {
-            let mut strategy = strategy::find(name)?(workload, self.options);
-            Ok(engine::run(workload, strategy.as_mut(), span, self.seed))
-        };
-        self.strategies.iter().map(run).collect()
+    pub fn compare(&self, workload: &Workload, span: Span) -> Vec<Outcome> {
+        let strategies = self.strategies.iter().map(|(_, new_strategy)| new_strategy(workload, self.options));
+        strategies.map(|mut strategy| engine::run(workload, strategy.as_mut(), span, self.seed)).collect()
     }
 
     /// Runs a workload with each strategy and with these options. The names of the strategies leave out the number of
     /// schedulers, so that the points of one strategy form one series.
-    fn points(&self, at: f64, options: Options, workload: &Workload) -> Result<Vec<Point>, String> {
-        let outcomes = Setup { options, ..self.clone() }.compare(workload, Span::arrivals(workload))?;
+    fn points(&self, at: f64, options: Options, workload: &Workload) -> Vec<Point> {
+        let outcomes = Setup { options, ..self.clone() }.compare(workload, Span::arrivals(workload));
         let named = self.strategies.iter().cloned().zip(outcomes);
-        Ok(named.map(|(strategy, outcome)| Point { at, outcome: Outcome { strategy, ..outcome } }).collect())
+        named.map(|((strategy, _), outcome)| Point { at, outcome: Outcome { strategy, ..outcome } }).collect()
     }
 }
 
@@ -66,13 +60,9 @@ pub struct TwoNode {
 
 /// Runs the two-node case `runs` times for each strategy and number of pairs. Each run ends after `limit_us` at the
 /// latest.
-///
-/// # Errors
-/// When a strategy is not known.
-pub fn two_node(setup: &Setup, pairs: &[usize], runs: u64, limit_us: u64) -> Result<Vec<TwoNode>, String> {
+pub fn two_node(setup: &Setup, pairs: &[usize], runs: u64, limit_us: u64) -> Vec<TwoNode> {
     let mut all = Vec::new();
-    for name in &setup.strategies {
-        let new_strategy = strategy::find(name)?;
+    for (name, new_strategy) in &setup.strategies {
         for pairs in pairs {
             let outcomes: Vec<Outcome> = (0..runs)
                 .map(|run| {
@@ -98,7 +88,7 @@ pub fn two_node(setup: &Setup, pairs: &[usize], runs: u64, limit_us: u64) -> Res
             });
         }
     }
-    Ok(all)
+    all
 }
 
 /// One run of a series in which one parameter varies.
@@ -111,28 +101,18 @@ pub struct Point {
 }
 
 /// Runs a workload with each strategy and each of these times for a decision on a service, in seconds.
-///
-/// # Errors
-/// When a strategy is not known.
-pub fn by_decision_time(setup: &Setup, workload: &Workload, times_s: &[f64]) -> Result<Vec<Point>, String> {
-    let mut points = Vec::new();
-    for at in times_s {
+pub fn by_decision_time(setup: &Setup, workload: &Workload, times_s: &[f64]) -> Vec<Point> {
+    let options = |at: f64| {
         let time = DecisionTime { service_us: (at * SECOND_US as f64) as u64, ..setup.options.time };
-        points.extend(setup.points(*at, Options { time, ..setup.options }, workload)?);
-    }
-    Ok(points)
+        Options { time, ..setup.options }
+    };
+    times_s.iter().flat_map(|at| setup.points(*at, options(*at), workload)).collect()
 }
 
 /// Runs a workload with each strategy and each number of schedulers.
-///
-/// # Errors
-/// When a strategy is not known.
-pub fn by_schedulers(setup: &Setup, workload: &Workload, counts: &[usize]) -> Result<Vec<Point>, String> {
-    let mut points = Vec::new();
-    for count in counts {
-        points.extend(setup.points(*count as f64, Options { schedulers: *count, ..setup.options }, workload)?);
-    }
-    Ok(points)
+pub fn by_schedulers(setup: &Setup, workload: &Workload, counts: &[usize]) -> Vec<Point> {
+    let options = |schedulers: usize| Options { schedulers, ..setup.options };
+    counts.iter().flat_map(|count| setup.points(*count as f64, options(*count), workload)).collect()
 }
 
 /// Fills these nodes with each placement algorithm. The results are means over `runs` random orders of the pods.

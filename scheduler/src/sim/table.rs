@@ -24,6 +24,15 @@ fn columns(head: &[&str], rows: &[Vec<String>]) -> String {
     text
 }
 
+/// A column of a table: its heading, and the function that makes its cell for a row.
+type Column<'a, Row> = (&'a str, fn(&Row) -> String);
+
+fn table<Row>(rows: &[Row], layout: &[Column<Row>]) -> String {
+    let head: Vec<&str> = layout.iter().map(|(heading, _)| *heading).collect();
+    let cells = |row: &Row| layout.iter().map(|(_, cell)| cell(row)).collect();
+    columns(&head, &rows.iter().map(cells).collect::<Vec<_>>())
+}
+
 fn percent(share: f64) -> String {
     format!("{:.1}", share * 100.0)
 }
@@ -34,87 +43,52 @@ fn seconds(value: f64) -> String {
 
 /// A table that compares the strategies on one workload, with one line for each strategy.
 pub fn comparison(outcomes: &[Outcome]) -> String {
-    let head = [
-        "STRATEGY",
-        "STARTED",
-        "OF",
-        "USEFUL%",
-        "HELD%",
-        "WASTED%",
-        "FREE%",
-        "WAIT-MEAN",
-        "P50",
-        "P95",
-        "CONFLICTS/JOB",
-        "BUSY%",
-        "STUCK-SINCE",
+    let layout: &[Column<Outcome>] = &[
+        ("STRATEGY", |run| run.strategy.clone()),
+        ("STARTED", |run| run.started.to_string()),
+        ("OF", |run| run.jobs.to_string()),
+        ("USEFUL%", |run| percent(run.shares.useful)),
+        ("HELD%", |run| percent(run.shares.held)),
+        ("WASTED%", |run| percent(run.shares.wasted)),
+        ("FREE%", |run| percent(run.shares.free)),
+        ("WAIT-MEAN", |run| seconds(run.wait.mean_s)),
+        ("P50", |run| seconds(run.wait.p50_s)),
+        ("P95", |run| seconds(run.wait.p95_s)),
+        ("CONFLICTS/JOB", |run| format!("{:.3}", run.conflict_fraction)),
+        ("BUSY%", |run| percent(run.busyness)),
+        ("STUCK-SINCE", |run| run.stuck_since_s.map_or("-".into(), |since| format!("{since:.0} s"))),
     ];
-    let row = |one: &Outcome| {
-        vec![
-            one.strategy.clone(),
-            one.started.to_string(),
-            one.jobs.to_string(),
-            percent(one.shares.useful),
-            percent(one.shares.held),
-            percent(one.shares.wasted),
-            percent(one.shares.free),
-            seconds(one.wait.mean_s),
-            seconds(one.wait.p50_s),
-            seconds(one.wait.p95_s),
-            format!("{:.3}", one.conflict_fraction),
-            percent(one.busyness),
-            one.stuck_since_s.map_or("-".into(), |since| format!("{since:.0} s")),
-        ]
-    };
-    columns(&head, &outcomes.iter().map(row).collect::<Vec<_>>())
+    table(outcomes, layout)
 }
 
 /// The table of the two-node study, with one line for each strategy and number of pairs.
 pub fn two_node(all: &[TwoNode]) -> String {
-    let row = |one: &TwoNode| {
-        vec![
-            one.strategy.clone(),
-            one.pairs.to_string(),
-            percent(one.stuck as f64 / one.runs.max(1) as f64),
-            format!("{:.2}", one.ran),
-            one.done_s.map_or("-".into(), seconds),
-            percent(one.idle_or_wasted),
-        ]
-    };
-    let head = ["STRATEGY", "PAIRS", "STUCK%", "PAIRS-RUN", "DONE-AFTER", "MEMORY-HELD-IDLE%"];
-    columns(&head, &all.iter().map(row).collect::<Vec<_>>())
+    let layout: &[Column<TwoNode>] = &[
+        ("STRATEGY", |case| case.strategy.clone()),
+        ("PAIRS", |case| case.pairs.to_string()),
+        ("STUCK%", |case| percent(case.stuck as f64 / case.runs.max(1) as f64)),
+        ("PAIRS-RUN", |case| format!("{:.2}", case.ran)),
+        ("DONE-AFTER", |case| case.done_s.map_or("-".into(), seconds)),
+        ("MEMORY-HELD-IDLE%", |case| percent(case.idle_or_wasted)),
+    ];
+    table(all, layout)
 }
 
 /// A table with one line for each strategy and each value of a parameter. `parameter` is the heading of that column.
 pub fn points(parameter: &str, points: &[Point]) -> String {
-    let row = |point: &Point| {
-        let one = &point.outcome;
-        vec![
-            one.strategy.clone(),
-            format!("{}", point.at),
-            format!("{:.3}", one.conflict_fraction),
-            format!("{:.3}", one.conflict_fraction_service),
-            percent(one.busyness_by_scheduler.first().copied().unwrap_or(0.0)),
-            percent(one.busyness),
-            percent(one.decisions_lost),
-            percent(one.shares.useful),
-            seconds(one.wait.mean_s),
-            seconds(one.wait.p95_s),
-        ]
-    };
-    let head = [
-        "STRATEGY",
-        parameter,
-        "CONFLICTS/JOB",
-        "PER-SERVICE",
-        "BUSY-FIRST%",
-        "BUSY-MEAN%",
-        "DECISIONS-LOST%",
-        "USEFUL%",
-        "WAIT-MEAN",
-        "P95",
+    let layout: &[Column<Point>] = &[
+        ("STRATEGY", |point| point.outcome.strategy.clone()),
+        (parameter, |point| point.at.to_string()),
+        ("CONFLICTS/JOB", |point| format!("{:.3}", point.outcome.conflict_fraction)),
+        ("PER-SERVICE", |point| format!("{:.3}", point.outcome.conflict_fraction_service)),
+        ("BUSY-FIRST%", |point| percent(point.outcome.busyness_by_scheduler.first().copied().unwrap_or(0.0))),
+        ("BUSY-MEAN%", |point| percent(point.outcome.busyness)),
+        ("DECISIONS-LOST%", |point| percent(point.outcome.decisions_lost)),
+        ("USEFUL%", |point| percent(point.outcome.shares.useful)),
+        ("WAIT-MEAN", |point| seconds(point.outcome.wait.mean_s)),
+        ("P95", |point| seconds(point.outcome.wait.p95_s)),
     ];
-    columns(&head, &points.iter().map(row).collect::<Vec<_>>())
+    table(points, layout)
 }
 
 /// The table of the packing study, with one line for each placement algorithm.

@@ -109,7 +109,7 @@ impl Decisions {
 
 /// The use of the most loaded resource over time, as means over *stretches*: intervals of equal length.
 #[derive(Debug, Clone)]
-pub struct Series {
+struct Series {
     width_us: u64,
     /// For each stretch: the amount that running units used and the amount that was held, each multiplied by
     /// microseconds.
@@ -129,18 +129,6 @@ impl Series {
             }
             at = end;
         }
-    }
-
-    /// For each stretch: its middle in seconds, the share of `capacity` that running units used, and the share that was
-    /// held.
-    pub fn shares(&self, capacity: i64) -> Vec<(f64, [f64; 2])> {
-        let capacity_time = (capacity.max(1) as f64) * self.width_us as f64;
-        let middle = |index: usize| (index as f64 + 0.5) * self.width_us as f64 / 1e6;
-        self.sums
-            .iter()
-            .enumerate()
-            .map(|(index, sums)| (middle(index), sums.map(|sum| sum as f64 / capacity_time)))
-            .collect()
     }
 }
 
@@ -251,11 +239,6 @@ impl World {
         &self.jobs[job as usize]
     }
 
-    /// Number of jobs.
-    pub fn job_count(&self) -> usize {
-        self.jobs.len()
-    }
-
     /// Free amounts, by node.
     pub fn free(&self) -> &[Amounts] {
         &self.free
@@ -264,16 +247,6 @@ impl World {
     /// Free amounts of all nodes together.
     pub fn free_total(&self) -> Amounts {
         self.free_total
-    }
-
-    /// Capacity of all nodes together.
-    pub fn capacity(&self) -> Amounts {
-        self.capacity
-    }
-
-    /// Index of the resource with the highest load.
-    pub fn main_resource(&self) -> usize {
-        self.main
     }
 
     /// A number that grows with every change of the node's free resources.
@@ -324,9 +297,14 @@ impl World {
         self.running_total == Amounts::default()
     }
 
-    /// The use of the main resource over time.
-    pub fn series(&self) -> &Series {
-        &self.series
+    /// The use of the main resource over time. For each stretch: its middle in seconds, the share of the capacity that
+    /// running units used, and the share that was held.
+    pub fn series(&self) -> Vec<(f64, [f64; 2])> {
+        let width_us = self.series.width_us as f64;
+        let capacity_time = self.capacity.0[self.main].max(1) as f64 * width_us;
+        let middle = |index: usize| (index as f64 + 0.5) * width_us / 1e6;
+        let stretches = self.series.sums.iter().enumerate();
+        stretches.map(|(index, sums)| (middle(index), sums.map(|sum| sum as f64 / capacity_time))).collect()
     }
 
     // -------------------------------------------------------------------------------------------------------- claims

@@ -118,13 +118,11 @@ impl Optimistic {
     fn finish(&mut self, index: usize, world: &mut World) {
         let Some(attempt) = self.schedulers[index].attempt.take() else { return };
         let job = attempt.job;
-        let refused = |(_, node, version): &(u32, u32, u64), world: &World| match self.conflict {
-            Conflict::Fit => false,
-            Conflict::Sequence => world.version(*node) != *version,
-        };
+        let is_stale = |node: u32, version: u64| self.conflict == Conflict::Sequence && world.version(node) != version;
         // All versions are compared first, because the claims below change them.
-        let (stale, mut fresh): (Vec<_>, Vec<_>) = attempt.proposals.iter().partition(|one| refused(one, world));
-        let mut conflicts = stale.len();
+        let mut fresh = attempt.proposals.clone();
+        fresh.retain(|&(_, node, version)| !is_stale(node, version));
+        let mut conflicts = attempt.proposals.len() - fresh.len();
         if conflicts > 0 && self.commit == Commit::AllOrNothing {
             fresh.clear();
         }
