@@ -78,18 +78,13 @@ pub fn command() -> clap::Command {
 #[must_use]
 pub fn main(words: Vec<OsString>) -> ExitCode {
     let mut flags = Flags::parse_from(words);
-    if let Some(Command::Sim(sim)) = flags.command.take() {
-        return end(sim::cli::run(sim));
-    }
-    let runtime = tokio::runtime::Builder::new_multi_thread().enable_all().build();
-    let done = match runtime {
-        Ok(runtime) => runtime.block_on(serve(flags)),
-        Err(error) => Err(format!("start the runtime: {error}")),
+    let done = match flags.command.take() {
+        Some(Command::Sim(sim)) => sim::cli::run(sim),
+        None => match tokio::runtime::Builder::new_multi_thread().enable_all().build() {
+            Ok(runtime) => runtime.block_on(serve(flags)),
+            Err(error) => Err(format!("start the runtime: {error}")),
+        },
     };
-    end(done)
-}
-
-fn end(done: Result<(), String>) -> ExitCode {
     match done {
         Ok(()) => ExitCode::SUCCESS,
         Err(problem) => {

@@ -91,6 +91,11 @@ fn cpu_time() -> Duration {
     clock_gettime(ClockId::CLOCK_THREAD_CPUTIME_ID).map_or(Duration::ZERO, Duration::from)
 }
 
+/// Adds pods to the core, and returns their ids.
+fn add(core: &mut Core, pods: impl Iterator<Item = Pod>) -> Result<Vec<PodId>, NeedsError> {
+    pods.filter_map(|pod| PodInfo::new(&pod).map(|info| core.upsert_pod(info)).transpose()).collect()
+}
+
 /// Places the pods that fit, and returns their number.
 fn place(core: &mut Core, pods: &[PodId]) -> usize {
     pods.iter().filter_map(|pod| core.decide(*pod).map(|node| core.assume(*pod, node))).count()
@@ -154,10 +159,7 @@ impl Bench {
     /// core before the measurement starts, as the watch adds them in a real scheduler.
     fn fill(&self, pods: u32, new_pod: impl Fn(u32) -> Pod) -> Result<f64, NeedsError> {
         let mut core = self.cluster()?;
-        let mut ids = Vec::new();
-        for index in 0..pods.min(PODS) {
-            ids.extend(core.upsert_pod(PodInfo::new(&new_pod(index))?));
-        }
+        let ids = add(&mut core, (0..pods.min(PODS)).map(new_pod))?;
         Ok(self.rate(ids.chunks(256), |pods| place(&mut core, pods)))
     }
 
@@ -189,10 +191,9 @@ impl Bench {
     /// Places gangs of eight pods: all pods of a gang or none.
     fn gangs(&self) -> Result<f64, NeedsError> {
         let mut core = self.cluster()?;
-        let mut ids = Vec::new();
-        for index in 0..self.nodes.saturating_mul(8).min(PODS) {
-            ids.extend(core.upsert_pod(PodInfo::new(&sized_pod(&format!("p{index}"), index / 8))?));
-        }
+        let members =
+            (0..self.nodes.saturating_mul(8).min(PODS)).map(|index| sized_pod(&format!("p{index}"), index / 8));
+        let ids = add(&mut core, members)?;
         Ok(self.rate(ids.chunks(8), |gang| {
             if place(&mut core, gang) == gang.len() {
                 return gang.len();
@@ -206,15 +207,9 @@ impl Bench {
     /// small pods, removes one of them again, and then retries the hundred pods.
     fn unschedulable(&self) -> Result<f64, NeedsError> {
         let mut core = self.cluster()?;
-        let mut waiting = Vec::new();
-        for index in 0..100 {
-            let pod = pod(&format!("big{index}"), &format!("{}", 100 + index), "1Gi");
-            waiting.extend(core.upsert_pod(PodInfo::new(&pod)?));
-        }
-        let mut ids = Vec::new();
-        for index in 0..100_000 {
-            ids.extend(core.upsert_pod(PodInfo::new(&sized_pod(&format!("p{index}"), index))?));
-        }
+        let big = |index: u32| pod(&format!("big{index}"), &format!("{}", 100 + index), "1Gi");
+        let waiting = add(&mut core, (0..100).map(big))?;
+        let ids = add(&mut core, (0..100_000).map(|index| sized_pod(&format!("p{index}"), index)))?;
         Ok(self.rate(ids.chunks(2), |pair| {
             let placed = place(&mut core, pair);
             core.forget(pair[1]);
