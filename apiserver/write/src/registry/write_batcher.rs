@@ -10,12 +10,15 @@
 
 use std::{
     collections::{HashSet, VecDeque},
-    sync::{Arc, Mutex, MutexGuard, PoisonError},
+    sync::{Arc, Mutex},
     time::{Duration, Instant},
 };
 
 use minipod_apiserver_storage::{CommitOutcome, KeyWrite, Part, Storage, StoreError};
-use minipod_component_base::metrics::{Counter, Registry as Metrics};
+use minipod_component_base::{
+    lock,
+    metrics::{Counter, Registry as Metrics},
+};
 use tokio::sync::oneshot;
 
 /// Maximum number of bytes of keys and values in one transaction: half of etcd's limit for a request. The other half is
@@ -74,7 +77,7 @@ impl WriteBatcher {
         }
         let (answer, outcome) = oneshot::channel();
         let free = {
-            let mut queue = self.queue();
+            let mut queue = lock(&self.queue);
             queue.waiting.push_back(Waiting { part, since: Instant::now(), answer });
             !std::mem::replace(&mut queue.is_running, true)
         };
@@ -86,10 +89,6 @@ impl WriteBatcher {
             let detail = "this server is going down".to_owned();
             Err(StoreError::Uncertain { operation: "write", detail })
         })
-    }
-
-    fn queue(&self) -> MutexGuard<'_, Queue> {
-        self.queue.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Sends one transaction after the other, until no write waits.
@@ -104,7 +103,7 @@ impl WriteBatcher {
     /// Takes the writes of the next transaction out of the queue. Returns `None` if no write waits, and then counts
     /// this task as ended.
     fn next(&self) -> Option<Vec<Waiting>> {
-        let mut queue = self.queue();
+        let mut queue = lock(&self.queue);
         let now = Instant::now();
         queue.waiting.retain(|waiting| !waiting.answer.is_closed());
         while let Some(late) = queue.waiting.pop_front_if(|oldest| now.duration_since(oldest.since) > QUEUE_TIMEOUT) {

@@ -9,10 +9,10 @@ fn part(words: &str) -> Part {
         let (what, key) = word.split_at(1);
         match what {
             "?" => part.guards.push(Guard::new(key, 0)),
-            "-" => part.writes.push(Write::Delete(key.into())),
+            "-" => part.writes.push(KeyWrite::Delete(key.into())),
             "=" => {
                 let (key, bytes) = key.split_once('*').unwrap_or((key, "1"));
-                part.writes.push(Write::Put(key.into(), vec![0; bytes.parse().expect("a number")]));
+                part.writes.push(KeyWrite::Put(key.into(), vec![0; bytes.parse().expect("a number")]));
             }
             _ => panic!("{word}"),
         }
