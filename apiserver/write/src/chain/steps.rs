@@ -134,3 +134,20 @@ pub fn of(request: &WriteRequest) -> impl Iterator<Item = Step> + Send + use<> {
     let rows = STEPS.iter().filter(move |row| row.operations.contains(&operation) && !row.skipped_by.contains(&origin));
     rows.map(|row| row.step)
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Most arms have a guard, so the match needs a wildcard, and the compiler misses no arm.
+    #[test]
+    fn each_step_has_an_arm() {
+        let (_, code) = include_str!("run_steps.rs").split_once("async fn run_steps_on_draft").expect("the function");
+        let (arms, _) = code.split_once(" _ => {}").expect("its wildcard");
+        let patterns: Vec<&str> = arms.lines().filter_map(|line| line.split_whitespace().next()).collect();
+        for Row { step, .. } in STEPS {
+            let pattern = format!("Step::{step:?}");
+            assert!(patterns.contains(&pattern.as_str()), "run_steps_on_draft has no arm for {pattern}");
+        }
+    }
+}
