@@ -29,19 +29,22 @@ pub async fn assign(
     old: Option<&ObjectDraft>,
     new: &mut ObjectDraft,
 ) -> Result<AddressChange, ApiError> {
+    let mut content = new.typed_with_faults::<Service>();
+    let spec = &mut content.value.spec;
+    let mut exposure = Exposure::with_spec(new.maybe_without_text(), spec);
     let (mut old_exposure, mut before) = (Exposure::default(), BTreeSet::new());
     if let Some(old) = old {
         let stored = old.typed::<Service>().spec;
         old_exposure = Exposure::with_spec(old.maybe_without_text(), &stored);
         before = addresses_of(old.meta(), &stored);
-        if stored.health_check_node_port != 0 && !service_traffic::has_traffic_mark(old.meta()) {
-            drop_unusable_health_port(registry, stored.health_check_node_port, &before, new).await?;
+        let port = stored.health_check_node_port;
+        let is_unchecked = port != 0 && !service_traffic::has_traffic_mark(old.meta());
+        if is_unchecked && spec.health_check_node_port == port && gets_health_port(new.meta(), spec) {
+            drop_unusable_health_port(registry, spec, &mut exposure, &before).await?;
         }
     }
-    let content = new.typed_with_faults::<Service>();
     notes::add(|notes| notes.warnings.extend(service_traffic::warnings(new.meta(), &content)));
     let mut spec = content.value.spec;
-    let exposure = Exposure::with_spec(new.maybe_without_text(), &spec);
     exposure::check(registry, &old_exposure, &exposure)?;
     let own = match old {
         Some(_) => before.clone(),
@@ -63,24 +66,22 @@ pub async fn assign(
 /// another one, because a refusal would block even a change of the metadata.
 async fn drop_unusable_health_port(
     registry: &Registry,
-    port: i64,
+    spec: &mut ServiceSpec,
+    exposure: &mut Exposure,
     own: &BTreeSet<String>,
-    service: &mut ObjectDraft,
 ) -> Result<(), ApiError> {
-    let spec = service.typed::<Service>().spec;
-    if spec.health_check_node_port != port || !gets_health_port(service.meta(), &spec) {
-        return Ok(());
-    }
-    let exposure = Exposure::with_spec(service.maybe_without_text(), &spec);
-    let why = match check_health_port(registry, &spec, own).await {
+    let port = spec.health_check_node_port;
+    let why = match check_health_port(registry, spec, own).await {
         Err(ApiError::Invalid(why)) => why,
-        Ok(()) if exposure::is_exposed(registry, &exposure, port.unsigned_abs()) => {
+        Ok(()) if exposure::is_exposed(registry, exposure, port.unsigned_abs()) => {
             format!("spec.{HEALTH_PORT}: a Service has {port} as its own port")
         }
         checked => return checked,
     };
     notes::add(|notes| notes.warnings.push(format!("{why}; the Service gets another port")));
-    service.edit_content(|content| content["spec"][HEALTH_PORT] = Json::Null);
+    spec.health_check_node_port = 0;
+    // The health port comes last. A `nodePort` before it may have the same number.
+    exposure.node_ports.pop_if(|last| i64::try_from(last.number) == Ok(port));
     Ok(())
 }
 
