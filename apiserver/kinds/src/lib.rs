@@ -3,8 +3,8 @@
 //!
 //! Each kind has a [`Strategy`] in a file with the kind's name, and `strategy_of` lists them all. For a kind without
 //! code of its own, its [`KindFacts`] are the strategy. Kinds with the same rules share a file, such as Sidecar and
-//! ClusterSidecar. The folders `storage`, `claim_data` and `rbac` have families of kinds. The folder `shared` has the
-//! rules for all kinds. The rules work on an [`ObjectDraft`].
+//! ClusterSidecar. The folders `storage` and `claim_data` have families of kinds. The folder `shared` has the rules for
+//! all kinds. The rules work on an [`ObjectDraft`].
 #![forbid(unsafe_code)]
 
 mod api_service;
@@ -64,9 +64,6 @@ mod webhook_configuration;
 #[cfg(test)]
 mod workload_tests;
 
-use std::marker::PhantomData;
-
-use minipod_identity::rbac::{ClusterRole, ClusterRoleBinding, Role, RoleBinding};
 use minipod_kube_schema::RuleError;
 use minipod_proto::{Kind, defaults, problem::Problem, v1::Object};
 
@@ -100,10 +97,10 @@ fn strategy_of(kind: Kind) -> &'static dyn AnyStrategy {
         Kind::PodDisruptionBudget => &pod_disruption_budget::BudgetStrategy,
         Kind::PersistentVolumeClaim => &persistent_volume_claim::ClaimStrategy,
         Kind::ServiceAccount => &service_account::FACTS,
-        Kind::Role => &rbac::RbacStrategy::<Role>(PhantomData),
-        Kind::ClusterRole => &rbac::RbacStrategy::<ClusterRole>(PhantomData),
-        Kind::RoleBinding => &rbac::RbacStrategy::<RoleBinding>(PhantomData),
-        Kind::ClusterRoleBinding => &rbac::RbacStrategy::<ClusterRoleBinding>(PhantomData),
+        Kind::Role => &rbac::ROLE,
+        Kind::ClusterRole => &rbac::CLUSTER_ROLE,
+        Kind::RoleBinding => &rbac::ROLE_BINDING,
+        Kind::ClusterRoleBinding => &rbac::CLUSTER_ROLE_BINDING,
         Kind::Lease => &lease::FACTS,
         Kind::CustomResourceDefinition => &custom_resource_definition::DefinitionStrategy,
         Kind::MutatingWebhookConfiguration | Kind::ValidatingWebhookConfiguration => {

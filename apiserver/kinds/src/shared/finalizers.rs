@@ -1,9 +1,8 @@
 //! The rules for the finalizers that a client adds to an object.
 
+use minipod_decisions::{FOREGROUND, ORPHAN};
 use minipod_proto::{Kind, problem::Problem, v1::Object};
 
-const ORPHAN: &str = "orphan";
-const FOREGROUND: &str = "foregroundDeletion";
 /// The only finalizers that need no domain in the kinds of Kubernetes' oldest API groups.
 const STANDARD: [&str; 3] = ["kubernetes", ORPHAN, FOREGROUND];
 

@@ -133,7 +133,7 @@ fn calls_of_owner(registry: &Registry, object: &ObjectDraft, pod: &Pod) -> BTree
         return BTreeSet::new();
     }
     let meta = object.meta();
-    let owner = meta.owner_references.iter().find(|owner| owner.controller == Some(true)).and_then(|owner| {
+    let owner = meta.controller().and_then(|owner| {
         let key = format!("{}/{}", meta.namespace, owner.name);
         registry.cache.get(Kind::from_name(&owner.kind)?, &key).filter(|stored| stored.object.meta().uid == owner.uid)
     });

@@ -79,10 +79,8 @@ pub struct Outcome {
 /// into a warning: Kubernetes only warns about templates, and refuses their pods.
 #[must_use]
 pub fn decide(policy: &Policy, pod: &Pod) -> Outcome {
-    let no_metadata = ObjectMeta::default();
-    let metadata = pod.metadata.as_ref().unwrap_or(&no_metadata);
     let violated = |standard: Standard| {
-        let violations = evaluate(standard.level, standard.version, metadata, pod.spec());
+        let violations = evaluate(standard.level, standard.version, pod.meta(), pod.spec());
         let texts: Vec<String> = violations.iter().map(ToString::to_string).collect();
         (!texts.is_empty()).then(|| format!("PodSecurity \"{standard}\": {}", texts.join(", ")))
     };
