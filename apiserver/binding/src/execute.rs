@@ -250,13 +250,13 @@ impl Binder {
                     failure = decide::result(Code::UnknownOutcome, error.to_string());
                 }
                 Err(error @ StoreError::Unavailable { .. }) if attempt < 3 => {
-                    if failure.code != Code::UnknownOutcome as i32 {
+                    if failure.code() != Code::UnknownOutcome {
                         failure = decide::result(Code::Conflict, format!("nothing was done: {error}"));
                     }
                 }
                 Err(error) => {
                     let uncertain =
-                        matches!(error, StoreError::Uncertain { .. }) || failure.code == Code::UnknownOutcome as i32;
+                        matches!(error, StoreError::Uncertain { .. }) || failure.code() == Code::UnknownOutcome;
                     let code = if uncertain { Code::UnknownOutcome } else { Code::Conflict };
                     failure = decide::result(code, error.to_string());
                     break;
@@ -295,7 +295,7 @@ impl Binder {
         if rule_snapshot.batch_rules.is_some() {
             let newer = self.newer_cached_pods(batch);
             if !newer.is_empty() {
-                self.recheck_pods(batch, newer, done, all_or_none);
+                recheck_pods(batch, newer, done, all_or_none);
                 return Ok(());
             }
         }
@@ -309,9 +309,9 @@ impl Binder {
         // The cache may lag. It may still show a deleted pod that breaks a rule, or lack a new pod that a rule needs.
         // So a refusal by a rule is final only if the cache has reached the revision that the store had during this
         // call.
-        if plan.rules_refuse() && rule_snapshot.revision < min_revision.final_refusal {
-            min_revision.final_refusal = self.registry.storage.revision().await?;
-            min_revision.next_attempt = min_revision.next_attempt.max(min_revision.final_refusal);
+        if plan.rules_refuse() && min_revision.final_refusal.is_none_or(|needed| rule_snapshot.revision < needed) {
+            let present = *min_revision.final_refusal.insert(self.registry.storage.revision().await?);
+            min_revision.next_attempt = min_revision.next_attempt.max(present);
             return Ok(());
         }
         if plan.granted.is_empty() {
@@ -403,7 +403,7 @@ impl Binder {
                     changed.then(|| (*position, read.map(|read| Arc::new(with_known_spec_revision(read, Some(known))))))
                 });
                 let newer = newer.collect();
-                self.recheck_pods(batch, newer, done, all_or_none);
+                recheck_pods(batch, newer, done, all_or_none);
             }
         }
         Ok(())
@@ -434,11 +434,7 @@ impl Binder {
             };
             waiting.insert(candidate.index, result);
         }
-        batch.retain(|candidate| !waiting.contains_key(&candidate.index));
-        if all_or_none && !waiting.is_empty() {
-            done.extend(batch.drain(..).map(|candidate| (candidate.index, decide::gang())));
-        }
-        done.extend(waiting);
+        settle(batch, waiting, done, all_or_none);
         Ok(())
     }
 
@@ -475,36 +471,34 @@ impl Binder {
         }
         Ok(())
     }
+}
 
-    /// Checks pods of the batch again, with their newer state. `newer` has the position and the state of each.
-    fn recheck_pods(
-        &self,
-        batch: &mut Vec<Candidate>,
-        newer: Vec<(usize, Option<Arc<CachedObject>>)>,
-        done: &mut Results,
-        all_or_none: bool,
-    ) {
-        let mut settled = BTreeSet::new();
-        for (position, pod) in newer {
-            let Some(candidate) = batch.get_mut(position) else { continue };
-            match (decide::judge_pod(&candidate.item, pod.as_deref()), pod) {
-                (Ok(needs), Some(pod)) => {
-                    candidate.needs = needs;
-                    candidate.pod = pod;
-                }
-                (Err(result), _) => {
-                    done.push((candidate.index, *result));
-                    settled.insert(candidate.index);
-                }
-                (Ok(_), None) => {}
-            }
+/// Checks pods of the batch again, with their newer state. `newer` has the position and the state of each.
+fn recheck_pods(
+    batch: &mut Vec<Candidate>,
+    newer: Vec<(usize, Option<Arc<CachedObject>>)>,
+    done: &mut Results,
+    all_or_none: bool,
+) {
+    let mut refusals = BTreeMap::new();
+    for (position, pod) in newer {
+        let Some(candidate) = batch.get_mut(position) else { continue };
+        match (decide::judge_pod(&candidate.item, pod.as_deref()), pod) {
+            (Ok(needs), Some(pod)) => (candidate.needs, candidate.pod) = (needs, pod),
+            (Err(result), _) => _ = refusals.insert(candidate.index, *result),
+            (Ok(_), None) => {}
         }
-        if all_or_none && !settled.is_empty() {
-            done.extend(batch.iter().filter(|c| !settled.contains(&c.index)).map(|c| (c.index, decide::gang())));
-            batch.clear();
-        }
-        batch.retain(|candidate| !settled.contains(&candidate.index));
     }
+    settle(batch, refusals, done, all_or_none);
+}
+
+/// Moves the refused items to `done`, and with `all_or_none` the others too. `refusals` is by [`Candidate::index`].
+fn settle(batch: &mut Vec<Candidate>, refusals: BTreeMap<usize, BindResult>, done: &mut Results, all_or_none: bool) {
+    batch.retain(|candidate| !refusals.contains_key(&candidate.index));
+    if all_or_none && !refusals.is_empty() {
+        done.extend(batch.drain(..).map(|candidate| (candidate.index, decide::gang())));
+    }
+    done.extend(refusals);
 }
 
 /// Moves all items of a batch to `done`. `revision` is that of the transaction, if the plan grants anything.

@@ -27,19 +27,13 @@ use super::{
 };
 
 /// Revisions that the cache must reach before the next decision on a batch.
-#[derive(Debug, Clone, Copy)]
+#[derive(Debug, Clone, Copy, Default)]
 pub(super) struct MinRevision {
     /// The cache must reach this revision before the next attempt.
     pub(super) next_attempt: i64,
     /// A lagging cache can make a rule refuse a pod wrongly, so a refusal is final only if the cache has reached this
-    /// revision. The value is `i64::MAX` until the first refusal, and then the store's revision at that time.
-    pub(super) final_refusal: i64,
-}
-
-impl Default for MinRevision {
-    fn default() -> MinRevision {
-        MinRevision { next_attempt: 0, final_refusal: i64::MAX }
-    }
+    /// revision. It is the store's revision at the time of the first refusal.
+    pub(super) final_refusal: Option<i64>,
 }
 
 /// The state that a batch was checked against.
