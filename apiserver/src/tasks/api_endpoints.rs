@@ -11,10 +11,7 @@ use std::{
     time::Duration,
 };
 
-use futures_util::{
-    StreamExt,
-    stream::{self, BoxStream},
-};
+use futures_util::{StreamExt, stream::BoxStream};
 use minipod_api_types::{
     AddressType, Endpoint, EndpointAddress, EndpointConditions, EndpointPort, EndpointSlice, EndpointSubset,
     EndpointSubsetPort, Endpoints, KindContent, Protocol,
@@ -32,6 +29,7 @@ use minipod_proto::{
     Kind,
     v1::{Document, Object, ObjectMeta},
 };
+use tokio_stream::wrappers::WatchStream;
 
 use crate::controller_manager::{Controller, ObjectChange, TaskOutcome, TaskQueue};
 
@@ -61,9 +59,7 @@ impl Controller for ApiEndpointController {
     }
 
     fn signals(&self) -> BoxStream<'_, ()> {
-        let servers = self.sessions.watch_servers();
-        stream::unfold(servers, |mut servers| async move { servers.changed().await.ok().map(|()| ((), servers)) })
-            .boxed()
+        WatchStream::from_changes(self.sessions.watch_servers()).map(drop).boxed()
     }
 
     fn after_relist(&self, _: &mut Vec<Arc<CachedObject>>, queue: &mut TaskQueue<()>) {

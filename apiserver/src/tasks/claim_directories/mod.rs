@@ -34,7 +34,7 @@ use minipod_proto::{
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 
-use self::check::Reach;
+use self::decide::DirectoryFinding;
 use crate::controller_manager::{Controller, ObjectChange, TaskOutcome, TaskQueue};
 
 /// Changes within this time cause only one check of their node.
@@ -130,15 +130,15 @@ impl Controller for DirectoryController {
             return Ok(TaskOutcome::DONE);
         }
         let claims = cache.claims_on(node);
-        let reach = match facts {
+        let known = match facts {
             _ if claims.is_empty() => return Ok(TaskOutcome::DONE),
-            None => Reach::Gone,
-            Some(facts) if facts.is_silent => Reach::CannotTell,
+            None => Some(DirectoryFinding::NodeGone),
+            Some(facts) if facts.is_silent => Some(DirectoryFinding::CannotTell),
             Some(_) if !is_here => return Ok(TaskOutcome::DONE),
-            Some(facts) if facts.lists_directories => Reach::Ask,
-            Some(_) => Reach::CannotTell,
+            Some(facts) if facts.lists_directories => None,
+            Some(_) => Some(DirectoryFinding::CannotTell),
         };
-        let is_settled = self.check(node, reach, &claims).await?;
+        let is_settled = self.check(node, known, &claims).await?;
         Ok(TaskOutcome::again_after(if is_settled { SETTLED_PAUSE } else { UNSETTLED_PAUSE }))
     }
 }

@@ -25,14 +25,10 @@ pub(super) fn follow_pod(builder: &mut TableBuilder, (before, after): &States) {
 /// Resolves the stale backends.
 pub(super) async fn refresh(builder: &mut TableBuilder, cache: &Cache, network: &Network) {
     let stale = builder.take_stale_backends();
-    for backends in stale.chunk_by(have_same_service) {
+    for backends in stale.chunk_by(|first, second| first.service == second.service) {
         resolve(builder, cache, network, backends);
         tokio::task::coop::consume_budget().await;
     }
-}
-
-fn have_same_service(first: &BackendRef, second: &BackendRef) -> bool {
-    first.service == second.service
 }
 
 /// `backends` are ports of one Service.

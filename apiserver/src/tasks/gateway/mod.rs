@@ -113,10 +113,9 @@ async fn follow(chain: &WriteChain, outputs: &GatewayOutputs) {
 }
 
 fn is_followed(kind: Kind, _: bool) -> bool {
-    use Kind::{ConfigMap, EndpointSlice, Ingress, IngressClass, Namespace, Node, Pod, Secret, Service};
-    kind == Kind::Custom
-        || matches!(
-            kind,
-            Ingress | IngressClass | ConfigMap | Secret | Service | EndpointSlice | Pod | Node | Namespace
-        )
+    use Kind::{ConfigMap, Custom, EndpointSlice, Ingress, IngressClass, Namespace, Node, Pod, Secret, Service};
+    matches!(
+        kind,
+        Ingress | IngressClass | Custom | ConfigMap | Secret | Service | EndpointSlice | Pod | Node | Namespace
+    )
 }
