@@ -32,3 +32,5 @@ pub mod controller_manager;
 pub mod program;
 pub mod serve;
 pub mod tasks;
+#[cfg(test)]
+mod test_chain;

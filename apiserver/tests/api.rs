@@ -736,7 +736,7 @@ async fn an_upgrade_ends_no_pod_whose_owner_is_missing() {
         pod.metadata.get_or_insert_default().owner_references.push(owner);
         pod
     };
-    let Cluster { etcd, server } = Cluster::with(|config| config.has_controllers = false).await;
+    let Cluster { etcd, server } = Cluster::with(|config| config.settings.values.has_controllers = false).await;
     create_pod(&server, exported("old")).await;
     server.stop().await;
     let storage = Storage::connect(&[etcd.address()], &Default::default(), 128).expect("the store");
@@ -762,18 +762,20 @@ async fn all_servers_work_with_the_settings_in_the_store() {
     use minipod_apiserver::serve::Config;
     use minipod_apiserver_write::{pod_security::Level, settings::Setting};
     let name_ranges = |config: &mut Config| {
-        config.cluster_cidr = "10.99.0.0/20".parse().expect("a range");
-        config.service_range = "10.96.0.0/16".parse().expect("a range");
+        config.settings.values.pods = "10.99.0.0/20".parse().expect("a range");
+        config.settings.values.services = "10.96.0.0/16".parse().expect("a range");
     };
     let Cluster { etcd, server: first } = Cluster::with(name_ranges).await;
     assert_eq!(ranges_for(&first, "a").await, "10.99.0.0/24 10.99.0.0/20 10.96.0.1");
-    let without_flags = || Config { unnamed: Setting::ALL.into(), ..config(&etcd) };
+    let without_flags = || Config { settings: Default::default(), ..config(&etcd) };
     let joined = Server::start(without_flags()).await;
     assert_eq!(ranges_for(&joined, "b").await, "10.99.1.0/24 10.99.0.0/20 10.96.0.1");
 
     // A range that has no place for the nodes is ignored. Another flag takes effect on the running servers too.
-    let unnamed = [Setting::ServiceCidr].into();
-    let third = Server::start(Config { pod_security: Level::Restricted, unnamed, ..config(&etcd) }).await;
+    let mut strict = config(&etcd);
+    strict.settings.values.pod_security = Level::Restricted;
+    strict.settings.named.remove(&Setting::ServiceCidr);
+    let third = Server::start(strict).await;
     assert_eq!(ranges_for(&third, "c").await, "10.99.2.0/24 10.99.0.0/20 10.96.0.1");
     eventually("the first server refuses a pod that runs as root", || async {
         let request = minipod_proto::v1::CreateRequest { dry_run: true, ..create(pod("root", "1m", "1Mi")) };
@@ -820,10 +822,10 @@ async fn all_servers_work_with_the_settings_in_the_store() {
 
 #[tokio::test]
 async fn two_servers_give_each_address_to_one_service() {
-    use minipod_apiserver_write::registry::addresses::ServiceRange;
+    use minipod_apiserver_write::settings::ServiceRange;
     // 13 addresses remain beside that of the API.
     let small = |config: &mut minipod_apiserver::serve::Config| {
-        config.service_range = ServiceRange { bits: 28, ..Default::default() }
+        config.settings.values.services = ServiceRange { bits: 28, ..Default::default() }
     };
     let cluster = Cluster::with(small).await;
     let mut second = config(&cluster.etcd);

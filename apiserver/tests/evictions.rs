@@ -131,7 +131,7 @@ async fn evictions_at_once_never_overdraw_a_budget() {
 /// No controller runs here, so an evicted pod stays missing.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_budget_counts_the_replicas_of_a_deployment() {
-    let cluster = Cluster::with(|config| config.has_controllers = false).await;
+    let cluster = Cluster::with(|config| config.settings.values.has_controllers = false).await;
     let (server, mut objects) = (&cluster.server, cluster.server.objects().await);
     register(server, node("n", "4", "4Gi", "100")).await;
     let mut workload = async |kind: &str, name: &str, replicas: i32, owners: &[OwnerReference]| {

@@ -371,7 +371,7 @@ async fn the_service_kubernetes_comes_back_and_follows_a_range_that_another_serv
     server.objects().await.delete(deletion).await.expect("the Service is deleted");
     until_reserved("10.43.0.0/16", "10.43.0.1").await;
     let mut changed = config(&cluster.etcd);
-    changed.service_range = "10.96.0.0/12".parse().expect("a range");
+    changed.settings.values.services = "10.96.0.0/12".parse().expect("a range");
     let _other = Server::start(changed).await;
     until_reserved("10.96.0.0/12", "10.96.0.1").await;
 }
@@ -639,7 +639,7 @@ async fn a_node_that_speaks_is_ready_whoever_takes_it_for_silent() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn ranges_stay_and_differ_and_events_are_counted() {
-    let cluster = Cluster::with(|config| config.cluster_cidr = "10.1.0.0/22".parse().expect("good")).await;
+    let cluster = Cluster::with(|config| config.settings.values.pods = "10.1.0.0/22".parse().expect("good")).await;
     let server = &cluster.server;
     let joined =
         futures_util::future::join_all((0..4).map(|n| register(server, node(&format!("n{n}"), "1", "1Gi", "10"))))
@@ -989,7 +989,7 @@ async fn a_report_takes_back_nothing_that_others_have_said() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_cluster_that_has_forgotten_its_nodes_gives_them_their_ranges_again() {
-    let cluster = Cluster::with(|config| config.cluster_cidr = "10.1.0.0/22".parse().expect("good")).await;
+    let cluster = Cluster::with(|config| config.settings.values.pods = "10.1.0.0/22".parse().expect("good")).await;
     let server = &cluster.server;
     let had = |name: &str, range: &str| minipod_proto::v1::RegisterRequest {
         node: Some(node(name, "1", "1Gi", "10")),

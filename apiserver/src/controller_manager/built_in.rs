@@ -1,7 +1,8 @@
 //! The objects that every cluster has, apart from cluster roles and from objects that follow the API servers' keys and
 //! addresses. An API server creates the missing ones at its start, and the Service `kubernetes` after each deletion.
 
-use minipod_apiserver_write::{BUILT_IN_CLASSES, settings::ServiceRange};
+use minipod_apiserver_kinds::BUILT_IN_CLASSES;
+use minipod_apiserver_write::settings::ServiceRange;
 use minipod_decisions::Conditions;
 use minipod_proto::{
     Kind, claims,
@@ -17,7 +18,6 @@ const NAMESERVER: &str = "169.254.76.53";
 /// The built-in objects of a cluster with this range of Services.
 pub(super) fn objects(services: ServiceRange) -> Vec<Object> {
     let mut all = vec![
-        (Kind::Service, api_service()),
         (Kind::Service, dns_service()),
         (Kind::StorageClass, storage_class()),
         (Kind::ServiceCIDR, json!({"metadata": {"name": SERVICE_CIDR}, "spec": {"cidrs": [services.to_string()]}})),
@@ -33,11 +33,12 @@ pub(super) fn objects(services: ServiceRange) -> Vec<Object> {
         ));
     }
     all.extend(gateway_ca_reader());
-    let read = |(kind, mut json): (Kind, Json)| {
-        json["kind"] = kind.name().into();
-        Object::from_json(kind, json).ok()
-    };
-    all.into_iter().filter_map(read).collect()
+    api_service().into_iter().chain(all.into_iter().filter_map(read)).collect()
+}
+
+fn read((kind, mut json): (Kind, Json)) -> Option<Object> {
+    json["kind"] = kind.name().into();
+    Object::from_json(kind, json).ok()
 }
 
 /// Lets every user read the certificate of the gateway's CA. The keys beside it are encrypted.
@@ -54,12 +55,11 @@ fn gateway_ca_reader() -> [(Kind, Json); 2] {
     [(Kind::Role, json!({"metadata": metadata, "rules": [rule]})), (Kind::RoleBinding, binding)]
 }
 
-fn api_service() -> Json {
+pub(super) fn api_service() -> Option<Object> {
     let labels = json!({"component": "apiserver", "provider": "kubernetes"});
-    json!({
-        "metadata": {"namespace": "default", "name": "kubernetes", "labels": labels},
-        "spec": {"ports": [{"name": "https", "port": 443, "targetPort": 6443}]},
-    })
+    let metadata = json!({"namespace": "default", "name": "kubernetes", "labels": labels});
+    let ports = json!([{"name": "https", "port": 443, "targetPort": 6443}]);
+    read((Kind::Service, json!({"metadata": metadata, "spec": {"ports": ports}})))
 }
 
 /// Charts use this Service's name as their nameserver. Each node has its own DNS server, so the name leads straight to

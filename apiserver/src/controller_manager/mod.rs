@@ -43,8 +43,8 @@ pub(crate) use queue::{TaskOutcome, TaskQueue};
 pub(crate) use queue_metrics::QueueMetrics;
 use runner::STANDBY_PAUSE;
 pub(crate) use runner::{Controller, ObjectChange, RunsOn};
-pub(crate) use setup::KubernetesServiceController;
-use tokio::sync::Semaphore;
+pub(crate) use setup::SetupController;
+use tokio::sync::{Semaphore, SetOnce};
 
 /// The usual limit of tasks that run at the same time: about as many writes fit into one transaction of the store.
 pub const TASKS_AT_ONCE: usize = 128;
@@ -61,7 +61,6 @@ pub struct Controllers {
     /// The jobs on the data of claims follow the same election.
     pub(crate) leader: Arc<Leader>,
     queue_metrics: QueueMetrics,
-    started: Time,
     triggers: Mutex<Triggers>,
     /// The history of each HorizontalPodAutoscaler, by `namespace/name`.
     histories: Mutex<HashMap<String, autoscaler::ScalingHistory>>,
@@ -84,7 +83,6 @@ impl Controllers {
     ) -> Arc<Controllers> {
         let leader = Arc::new(Leader::new(Arc::clone(&chain.registry), server, node_grace));
         Arc::new(Controllers {
-            started: chain.registry.now(),
             chain,
             usage,
             outbound,
@@ -104,18 +102,18 @@ impl Controllers {
         &self.chain.registry.cache
     }
 
-    /// Runs until the shutdown. The work begins again when the cluster's settings for it change.
-    pub async fn run(self: Arc<Self>, shutdown: Shutdown) {
-        let settings = &self.chain.registry.settings;
+    /// Runs from the end of the [`setup`] until the shutdown, while the cluster's settings ask for the controllers.
+    pub(crate) async fn run(self: Arc<Self>, is_set_up: Arc<SetOnce<()>>, shutdown: Shutdown) {
+        let registry = &self.chain.registry;
         let follow_settings = async {
+            is_set_up.wait().await;
             loop {
-                let known = settings.until(|_| true).await;
-                let changed = settings
-                    .until(|now| now.has_controllers != known.has_controllers || now.services != known.services);
+                registry.settings.until(|now| now.has_controllers).await;
                 // The controllers may end at any moment, as they do when their process is killed.
                 tokio::select! {
-                    () = self.work(known.has_controllers) => {}
-                    _ = changed => {}
+                    () = runner::run(Arc::clone(&self), Arc::clone(registry), self.queue_metrics.clone()) => {}
+                    () = self.check_stopped() => {}
+                    _ = registry.settings.until(|now| !now.has_controllers) => {}
                 }
             }
         };
@@ -123,17 +121,6 @@ impl Controllers {
             () = follow_settings => {}
             () = shutdown.asked() => self.leader.resign().await,
         }
-    }
-
-    /// Writes the objects that every cluster needs, see [`setup`]. If `is_on` is true, it then runs the controllers.
-    /// It never returns.
-    async fn work(self: &Arc<Self>, is_on: bool) {
-        setup::run(&self.chain, self.started).await;
-        if is_on {
-            let (registry, metrics) = (Arc::clone(&self.chain.registry), self.queue_metrics.clone());
-            tokio::join!(runner::run(Arc::clone(self), registry, metrics), self.check_stopped());
-        }
-        std::future::pending().await
     }
 
     /// Drops what the controllers remember of a removed object.

@@ -1,87 +1,112 @@
 //! Prepares a cluster for the controllers, at each start of an API server and when the cluster's settings change.
 
-use std::{net::Ipv4Addr, sync::Arc, time::Duration};
+use std::{net::Ipv4Addr, sync::Arc};
 
-use futures_util::future::join_all;
+use futures_util::{
+    StreamExt,
+    future::join_all,
+    stream::{self, BoxStream},
+};
 use minipod_api_types::Service;
-use minipod_apiserver_cache::uid_digest;
+use minipod_apiserver_cache::{entry::CachedObject, uid_digest};
 use minipod_apiserver_storage::{Guard, KeyWrite, error::ApiError, keys};
 use minipod_apiserver_write::{
     chain::WriteChain,
     registry::{Registry, Verdict, addresses::API_SERVICE},
     request::{Operation, WriteRequest},
-    settings::ServiceRange,
+    settings::{ServiceRange, Settings},
 };
-use minipod_component_base::backoff::Backoff;
 use minipod_proto::{
     Kind,
     v1::{Object, ObjectMeta, Time},
 };
+use tokio::sync::SetOnce;
 
 use super::{Controller, ObjectChange, TaskOutcome, TaskQueue, built_in};
-use crate::tasks::retry::retry;
 
-/// Records the objects whose owners the garbage collector must ignore, and creates the built-in objects. Retries while
-/// the store is unavailable. `started` is a time before this server took its first request.
-pub(super) async fn run(chain: &WriteChain, started: Time) {
-    let registry = &chain.registry;
-    retry("the controllers wait for the store", || note_old_dependents(registry, started)).await;
-    retry("the address of the Service kubernetes is not checked yet", || delete_outdated_api_service(chain)).await;
-    let services = registry.settings.until(|_| true).await.services;
-    // The registry joins writes of the same moment into one transaction.
-    join_all(built_in::objects(services).into_iter().map(|object| create(chain, object))).await;
-    persist(registry, "the ServiceCIDR is not up to date yet", || update_service_cidr(registry, services)).await;
+/// Records the objects whose owners the garbage collector must ignore, and creates the [`built_in`] objects.
+pub(crate) struct SetupController {
+    pub chain: Arc<WriteChain>,
+    /// A time before this server took its first request.
+    pub started: Time,
+    /// Set when [`SetupTask::Everything`] has first succeeded. The controllers of the workloads wait for that.
+    pub is_done: Arc<SetOnce<()>>,
 }
 
-/// Creates the Service `kubernetes` again after its deletion, because pods find the API by its name.
-pub(crate) struct KubernetesServiceController(pub Arc<WriteChain>);
+#[derive(Debug, Clone, PartialEq, Eq, Hash, PartialOrd, Ord)]
+pub(crate) enum SetupTask {
+    /// Runs only at the start and for new settings, so that an administrator can delete a built-in object.
+    Everything,
+    /// Creates the Service `kubernetes` again after its deletion, because pods find the API by its name.
+    KubernetesService,
+}
 
-impl Controller for KubernetesServiceController {
-    type Key = ();
+impl Controller for SetupController {
+    type Key = SetupTask;
 
-    const NAME: &'static str = "kubernetes_service";
-    const WARNING: Option<&'static str> = Some("the deleted Service kubernetes is not back yet");
+    const NAME: &'static str = "setup";
+    const WARNING: Option<&'static str> = Some("the built-in objects are not complete yet");
 
     fn follows(kind: Kind) -> bool {
         kind == Kind::Service
     }
 
-    fn on_change(&self, change: &ObjectChange, queue: &mut TaskQueue<()>) {
+    fn signals(&self) -> BoxStream<'_, SetupTask> {
+        let inputs = |settings: &Settings| Some((settings.has_controllers, settings.services));
+        let changes = stream::unfold(None, move |known| async move {
+            let settings = self.chain.registry.settings.until(|now| inputs(now) != known).await;
+            Some((SetupTask::Everything, inputs(&settings)))
+        });
+        changes.boxed()
+    }
+
+    fn after_relist(&self, _: &mut Vec<Arc<CachedObject>>, queue: &mut TaskQueue<SetupTask>) {
+        queue.extend(self.is_done.initialized().then_some(SetupTask::KubernetesService));
+    }
+
+    fn on_change(&self, change: &ObjectChange, queue: &mut TaskQueue<SetupTask>) {
         if change.after.is_none() && change.last.key == API_SERVICE {
-            queue.push(());
+            queue.push(SetupTask::KubernetesService);
         }
     }
 
-    async fn reconcile(&self, (): &(), _: Option<String>) -> Result<TaskOutcome, ApiError> {
-        let objects = built_in::objects(self.0.registry.settings.known().await?.services);
-        if let Some(service) = objects.into_iter().find(|object| object.key() == API_SERVICE) {
-            self.0.create_if_missing(service).await?;
+    async fn reconcile(&self, task: &SetupTask, _: Option<String>) -> Result<TaskOutcome, ApiError> {
+        if *task == SetupTask::Everything {
+            set_up(&self.chain, self.started).await?;
+            // Only the first call sets the value.
+            let _ = self.is_done.set(());
+        } else if let Some(service) = built_in::api_service() {
+            create_unless_cached(&self.chain, service).await?;
         }
         Ok(TaskOutcome::DONE)
     }
 }
 
-async fn create(chain: &WriteChain, object: Object) {
-    let attempt = || async {
-        match object.kind_of() {
-            Some(kind) if chain.registry.cache.has(kind, &object.key()) => Ok(()),
-            Some(Kind::Namespace) => chain.ensure_well_known_namespace(&object.meta().name).await,
-            _ => chain.create_if_missing(object.clone()).await,
+/// A built-in object that cannot be written is an error only while the store is unavailable.
+async fn set_up(chain: &WriteChain, started: Time) -> Result<(), ApiError> {
+    let registry = &chain.registry;
+    note_old_dependents(registry, started).await?;
+    delete_outdated_api_service(chain).await?;
+    let services = registry.settings.known().await?.services;
+    // The registry joins writes of the same moment into one transaction.
+    let creations = built_in::objects(services).into_iter().map(|object| create_unless_cached(chain, object));
+    let mut results = join_all(creations).await;
+    results.push(update_service_cidr(registry, services).await);
+    for error in results.into_iter().filter_map(Result::err) {
+        // The controllers must not wait for space in the store, because it may be their deletions that free it.
+        if matches!(error, ApiError::Store(_) | ApiError::Unavailable(_)) && registry.space.trouble().is_none() {
+            return Err(error);
         }
-    };
-    persist(&chain.registry, &format!("the built-in object {} is not there yet", object.key()), attempt).await;
+        tracing::debug!(%error, "a built-in object is missing, or not up to date");
+    }
+    Ok(())
 }
 
-/// Repeats a write while the store is unavailable.
-async fn persist<F: Future<Output = Result<(), ApiError>>>(registry: &Registry, note: &str, attempt: impl Fn() -> F) {
-    let mut pauses = Backoff::new(Duration::from_millis(10), Duration::from_secs(2));
-    while let Err(error) = attempt().await {
-        tracing::debug!(%error, "{note}");
-        // The controllers must not wait for space in the store, because it may be their deletions that free it.
-        if !matches!(error, ApiError::Store(_) | ApiError::Unavailable(_)) || registry.space.trouble().is_some() {
-            return;
-        }
-        tokio::time::sleep(pauses.next_wait()).await;
+async fn create_unless_cached(chain: &WriteChain, object: Object) -> Result<(), ApiError> {
+    match object.kind_of() {
+        Some(kind) if chain.registry.cache.has(kind, &object.key()) => Ok(()),
+        Some(Kind::Namespace) => chain.ensure_well_known_namespace(&object.meta().name).await,
+        _ => chain.create_if_missing(object).await,
     }
 }
 
@@ -126,4 +151,38 @@ async fn delete_outdated_api_service(chain: &WriteChain) -> Result<(), ApiError>
     }
     chain.delete_entry(WriteRequest::by_server(Operation::Delete, Kind::Service), stored.into()).await?;
     registry.catch_up().await
+}
+
+#[cfg(test)]
+mod tests {
+    use std::time::Instant;
+
+    use super::*;
+    use crate::{controller_manager::QueueMetrics, test_chain::TestChain};
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn a_relist_brings_back_only_the_service_kubernetes() {
+        let test = TestChain::start().await;
+        let (chain, registry) = (&test.chain, &test.chain.registry);
+        let controller = SetupController { chain: Arc::clone(chain), started: registry.now(), is_done: Arc::default() };
+        let mut queue = TaskQueue::new(QueueMetrics::default());
+        controller.after_relist(&mut Vec::new(), &mut queue);
+        assert_eq!(queue.next_timer(), None, "nothing comes before the setup");
+        assert_eq!(controller.signals().next().await, Some(SetupTask::Everything));
+        controller.reconcile(&SetupTask::Everything, None).await.expect("the setup");
+        assert!(controller.is_done.initialized());
+
+        let services = [API_SERVICE, "kube-system/kube-dns"];
+        for key in services {
+            let request = WriteRequest::by_server(Operation::Delete, Kind::Service);
+            chain.delete(&request, key, &Default::default()).await.expect("the setup has created it");
+        }
+        registry.catch_up().await.expect("the store answers");
+        controller.after_relist(&mut Vec::new(), &mut queue);
+        while let Some((task, _)) = queue.start_next(Instant::now()) {
+            controller.reconcile(&task, None).await.expect("a creation");
+        }
+        registry.catch_up().await.expect("the store answers");
+        assert_eq!(services.map(|key| registry.cache.has(Kind::Service, key)), [true, false]);
+    }
 }

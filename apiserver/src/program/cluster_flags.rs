@@ -1,10 +1,8 @@
 //! The flags for the settings of the whole cluster, see `minipod_apiserver_write::settings`.
 
-use std::collections::BTreeSet;
-
 use minipod_apiserver_write::{
     pod_security::Level,
-    settings::{ClusterCidr, NODE_BITS, ServiceRange, Setting, Settings},
+    settings::{Chosen, ClusterCidr, NODE_BITS, ServiceRange, Setting, Settings},
 };
 
 /// These flags have no `default_value`, because a default must not replace the cluster's value.
@@ -34,11 +32,11 @@ pub struct ClusterFlags {
 }
 
 impl ClusterFlags {
-    /// The values, with defaults for missing flags.
+    /// The settings that the flags name, and defaults for the others.
     ///
     /// # Errors
     /// When the ranges do not fit together.
-    pub fn values(&self) -> Result<Settings, String> {
+    pub fn chosen(&self) -> Result<Chosen, String> {
         let defaults = Settings::default();
         let pods = self.cluster_cidr.unwrap_or(defaults.pods);
         let pods = pods.with_node_bits(self.node_cidr_mask_size.unwrap_or(NODE_BITS))?;
@@ -46,24 +44,20 @@ impl ClusterFlags {
         if services.overlaps(pods) {
             return Err(format!("--service-cidr: \"{services}\", want a range outside of --cluster-cidr {pods}"));
         }
-        Ok(Settings {
-            pods,
-            services,
-            pod_security: self.pod_security.unwrap_or(defaults.pod_security),
-            has_controllers: self.controllers.as_deref() != Some("none"),
-        })
+        let pod_security = self.pod_security.unwrap_or(defaults.pod_security);
+        let has_controllers = self.controllers.as_deref() != Some("none");
+        let named = Setting::ALL.into_iter().filter(|setting| self.names(*setting)).collect();
+        Ok(Chosen { values: Settings { pods, services, pod_security, has_controllers }, named })
     }
 
-    /// The settings without a flag.
-    pub fn unnamed(&self) -> BTreeSet<Setting> {
-        let is_missing = |setting: &Setting| match setting {
-            Setting::ClusterCidr => self.cluster_cidr.is_none(),
-            Setting::NodeCidrMaskSize => self.node_cidr_mask_size.is_none(),
-            Setting::ServiceCidr => self.service_cidr.is_none(),
-            Setting::PodSecurity => self.pod_security.is_none(),
-            Setting::Controllers => self.controllers.is_none(),
-        };
-        Setting::ALL.into_iter().filter(is_missing).collect()
+    fn names(&self, setting: Setting) -> bool {
+        match setting {
+            Setting::ClusterCidr => self.cluster_cidr.is_some(),
+            Setting::NodeCidrMaskSize => self.node_cidr_mask_size.is_some(),
+            Setting::ServiceCidr => self.service_cidr.is_some(),
+            Setting::PodSecurity => self.pod_security.is_some(),
+            Setting::Controllers => self.controllers.is_some(),
+        }
     }
 }
 
@@ -74,9 +68,10 @@ mod tests {
     #[test]
     fn only_a_range_of_services_that_somebody_gave_is_refused() {
         let flags = ClusterFlags { cluster_cidr: "10.0.0.0/8".parse().ok(), ..ClusterFlags::default() };
-        assert_eq!(flags.values().expect("ranges").services.to_string(), "172.30.0.0/16");
-        assert_eq!(Vec::from_iter(flags.unnamed()), Setting::ALL[1..]);
+        let Chosen { values, named } = flags.chosen().expect("ranges");
+        assert_eq!(values.services.to_string(), "172.30.0.0/16");
+        assert_eq!(Vec::from_iter(named), [Setting::ClusterCidr]);
         let flags = ClusterFlags { service_cidr: Some(ServiceRange::default()), ..flags };
-        assert!(flags.values().expect_err("they overlap").ends_with("outside of --cluster-cidr 10.0.0.0/8"));
+        assert!(flags.chosen().expect_err("they overlap").ends_with("outside of --cluster-cidr 10.0.0.0/8"));
     }
 }

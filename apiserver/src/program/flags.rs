@@ -161,7 +161,7 @@ impl Args {
             return Err(FlagsError::Grace);
         }
         let store = self.store_at()?;
-        let settings = self.cluster.values().map_err(FlagsError::Other)?;
+        let settings = self.cluster.chosen().map_err(FlagsError::Other)?;
         Ok(Config {
             etcd: self.etcd.load(&store).map_err(FlagsError::Other)?,
             store,
@@ -176,16 +176,12 @@ impl Args {
             pki: self.pki(),
             advertise: self.advertise.clone(),
             metrics_listen: self.metrics_listen,
-            cluster_cidr: settings.pods,
-            service_range: settings.services,
-            has_controllers: settings.has_controllers,
+            settings,
             controller_tasks: crate::controller_manager::TASKS_AT_ONCE,
-            unnamed: self.cluster.unnamed(),
             node_grace: self.node_grace,
             keep_history: Some(self.keep_history).filter(|keep| !keep.is_zero()),
             audit: self.audit.clone(),
             oidc: self.oidc.clone(),
-            pod_security: settings.pod_security,
             member: MemberSettings { name: self.name.clone(), listen: self.peer_listen },
             snapshots: self.snapshots(),
             limits: Limits::default(),

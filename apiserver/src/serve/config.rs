@@ -1,15 +1,12 @@
 //! The configuration of a server.
 
-use std::{collections::BTreeSet, net::SocketAddr, path::PathBuf, time::Duration};
+use std::{net::SocketAddr, path::PathBuf, time::Duration};
 
 use minipod_apiserver_auth::{audit::AuditArgs, door::PlainRule, oidc::OidcArgs};
 use minipod_apiserver_cache::Limits;
 use minipod_apiserver_pki as pki;
 use minipod_apiserver_storage::EtcdAccess;
-use minipod_apiserver_write::{
-    pod_security::Level,
-    settings::{Chosen, ClusterCidr, ServiceRange, Setting, Settings, SettingsSlot},
-};
+use minipod_apiserver_write::settings::{Chosen, SettingsSlot};
 use minipod_store::{members::Members, peer::tls::TlsFiles};
 
 use crate::tasks::snapshots::Schedule;
@@ -124,17 +121,10 @@ pub struct Config {
     pub advertise: String,
     /// The address on which to serve /healthz and /metrics, if at all.
     pub metrics_listen: Option<SocketAddr>,
-    /// The addresses of all pods.
-    pub cluster_cidr: ClusterCidr,
-    /// The cluster IPs of Services.
-    pub service_range: ServiceRange,
-    /// Whether the server runs the controllers.
-    pub has_controllers: bool,
+    /// The settings that this server proposes to the cluster.
+    pub settings: Chosen,
     /// Maximum number of the controllers' tasks that run at the same time, at least 1.
     pub controller_tasks: usize,
-    /// The settings of the cluster for which this configuration has only a default. For the others, it proposes its
-    /// values to the cluster.
-    pub unnamed: BTreeSet<Setting>,
     /// How long a node may be silent before it is not ready.
     pub node_grace: Duration,
     /// How long the store keeps its history; `None`: somebody else compacts the store.
@@ -143,28 +133,15 @@ pub struct Config {
     pub audit: AuditArgs,
     /// The OpenID Connect provider whose tokens the server accepts as logins.
     pub oidc: OidcArgs,
-    /// The Pod Security Standard for namespaces that do not choose one with a label.
-    pub pod_security: Level,
     /// Limits on the memory of the cache.
     pub limits: Limits,
 }
 
 impl Config {
-    /// The settings that this server proposes to the cluster.
-    pub(super) fn settings(&self) -> Chosen {
-        let values = Settings {
-            pods: self.cluster_cidr,
-            services: self.service_range,
-            pod_security: self.pod_security,
-            has_controllers: self.has_controllers,
-        };
-        Chosen { values, named: Setting::ALL.into_iter().filter(|setting| !self.unnamed.contains(setting)).collect() }
-    }
-
     /// The flags that `minictl check` compares between the servers, `--NAME=VALUE` each.
     pub(super) fn compared_flags(&self) -> Vec<String> {
-        let Chosen { values, named } = self.settings();
-        let mut flags: Vec<String> = named.into_iter().map(|setting| values.flag(setting)).collect();
+        let Chosen { values, named } = &self.settings;
+        let mut flags: Vec<String> = named.iter().map(|setting| values.flag(*setting)).collect();
         flags.push(format!("--node-grace={:?}", self.node_grace));
         if self.store.dir().is_some() {
             flags.push(format!("--store-quota={}", self.store_quota_bytes));

@@ -41,7 +41,7 @@ impl EarlyDoor {
         }
         let files = config.pki.shared_files().ok()??;
         let authority = Authority::from_pem(&files.authority_certificate, &files.authority_key).ok()?;
-        EarlyDoor::of(&authority, config.hosts(SettingsSlot::new(config.settings().values))())
+        EarlyDoor::of(&authority, config.hosts(SettingsSlot::new(config.settings.values))())
     }
 
     fn of(authority: &Authority, hosts: Vec<String>) -> Option<EarlyDoor> {

@@ -80,7 +80,7 @@ pub use etcd_flags::EtcdFlags;
 pub use join::JoinFlags;
 
 use crate::{
-    controller_manager::{Controller, Controllers, KubernetesServiceController, QueueMetrics, runner},
+    controller_manager::{Controller, Controllers, QueueMetrics, SetupController, runner},
     tasks::{
         self,
         accounts::AccountController,
@@ -89,6 +89,7 @@ use crate::{
         budgets::BudgetController,
         claim_directories::DirectoryController,
         claims::ClaimRemovalController,
+        contact::ContactTask,
         credentials::CredentialController,
         moving_addresses::AddressController,
         namespaces::NamespaceController,
@@ -161,7 +162,7 @@ async fn start_parts(config: Config, shutdown: Shutdown) -> Result<Running, Star
     let dialer = Dialer { tls, pki: slot.clone() };
     let tunnels = Tunnels::new(Arc::clone(&sessions), Arc::clone(&cache), dialer.clone());
 
-    let store = ports.prepare_during(store::open(&config, dialer.clone(), (&tunnels, &slot), &metrics)).await?;
+    let store = ports.prepare_during(store::open(&config, dialer.clone(), &tunnels, &metrics)).await?;
     let Identity { id, address: advertised, relay, .. } = sessions.identity();
     tracing::info!(store = %config.store, id, address = advertised, relay, "starting");
     tasks::spawn(moved::watch(&config, sessions.identity()), &shutdown);
@@ -182,7 +183,7 @@ async fn start_parts(config: Config, shutdown: Shutdown) -> Result<Running, Star
     // loading fails, the task `pki` tries again and logs the reason.
     let _ = keeper.load();
     let mut registry = Registry::new(storage, cache, &metrics);
-    registry.settings = SettingsSlot::new(config.settings().values);
+    registry.settings = SettingsSlot::new(config.settings.values);
     let registry = Arc::new(registry);
     let (recorder, queue) = Recorder::new(&metrics);
     let outbound = Arc::new(Outbound::new(Arc::clone(&registry), Arc::clone(&tunnels), slot.clone()));
@@ -261,7 +262,7 @@ async fn serve(
 }
 
 impl Parts {
-    /// Starts the work that only the leader performs.
+    /// Starts the work that only the leader performs, and the setup that its controllers wait for.
     fn start_leading(&self, config: &Config, shutdown: &Shutdown) {
         let usage = UsageApi::new(Arc::clone(&self.registry), Arc::clone(&self.tunnels));
         let controllers = Controllers::new(
@@ -279,7 +280,10 @@ impl Parts {
             tasks::site_certificates::run(chain, self.pki.clone(), self.gateway.subscribe(), leader),
             shutdown,
         );
-        tokio::spawn(controllers.run(shutdown.clone()));
+        let (chain, started) = (Arc::clone(&self.chain), self.registry.now());
+        let setup = SetupController { chain, started, is_done: Arc::default() };
+        tokio::spawn(controllers.run(Arc::clone(&setup.is_done), shutdown.clone()));
+        self.start_controller(setup, shutdown);
     }
 
     /// Starts the controllers that every server runs. `secure` is the address of the secure port.
@@ -306,7 +310,6 @@ impl Parts {
         let (api_port, lists) = (secure.map_or(0, |address| address.port()), self.addresses.clone());
         let told = Mutex::default();
         self.start_controller(AddressController { chain: chain(), pki: pki(), api_port, lists, told }, shutdown);
-        self.start_controller(KubernetesServiceController(chain()), shutdown);
         if secure.is_some() {
             let sessions = Arc::clone(&self.sessions);
             self.start_controller(ApiEndpointController { chain: chain(), sessions }, shutdown);
@@ -351,9 +354,10 @@ impl Parts {
         let (table, routes) = watch::channel(Arc::new(RouteTable::new(Vec::new())));
 
         tokio::spawn(feed::follow(cache(), storage(), shutdown.clone()));
-        tasks::spawn(tasks::settings::run(registry(), sessions(), recorder(), config.settings()), shutdown);
+        tasks::spawn(tasks::settings::run(registry(), sessions(), recorder(), config.settings.clone()), shutdown);
         let (members, grace) = (self.members.clone(), config.node_grace);
-        tokio::spawn(tasks::contact::run(registry(), sessions(), members, recorder(), grace, shutdown.clone()));
+        let contact = ContactTask { registry: registry(), sessions: sessions(), members, recorder: recorder(), grace };
+        tokio::spawn(contact.run(shutdown.clone()));
         tasks::spawn(tasks::space::run(Arc::clone(&self.registry.space), self.members.clone()), shutdown);
         tasks::spawn(tasks::namespaces::prepare(chain()), shutdown);
         tasks::spawn(tasks::refused_nodes::run(registry(), Arc::clone(&self.chain.access)), shutdown);

@@ -11,7 +11,6 @@ use minipod_apiserver_members::{
     growth::{self, Growth, GrowthError, MemberRecord, Seat},
     peers::PeersApi,
 };
-use minipod_apiserver_pki::PkiSlot;
 use minipod_apiserver_storage::{self as storage, Storage};
 use minipod_apiserver_tunnels::{
     Tunnels,
@@ -53,7 +52,7 @@ pub struct OpenStore {
 pub async fn open(
     config: &Config,
     dialer: Dialer,
-    (tunnels, pki): (&Arc<Tunnels>, &PkiSlot),
+    tunnels: &Arc<Tunnels>,
     metrics: &Arc<Metrics>,
 ) -> Result<OpenStore, StartError> {
     let (store, members) = match &config.store {
@@ -63,7 +62,7 @@ pub async fn open(
         }
         StoreAt::Embedded(dir) => open_growing(dir, config, dialer, tunnels.identity(), metrics).await?,
         StoreAt::Replica(replica) => {
-            let store = open_replica(replica, config, dialer.tls.clone(), (tunnels, pki), metrics).await?;
+            let store = open_replica(replica, config, &dialer, tunnels, metrics).await?;
             let members = Members::listed(own_member(&store).await?, replica.members.clone(), dialer);
             (store, members)
         }
@@ -169,12 +168,12 @@ async fn open_embedded(
 async fn open_replica(
     replica: &Replica,
     config: &Config,
-    tls: Option<PeerTls>,
-    (tunnels, pki): (&Arc<Tunnels>, &PkiSlot),
+    dialer: &Dialer,
+    tunnels: &Arc<Tunnels>,
     metrics: &Arc<Metrics>,
 ) -> Result<Store, StartError> {
     let mut options = minipod_store::service::Config::alone(replica.dir.clone());
-    options.peer_tls = tls;
+    options.peer_tls = dialer.tls.clone();
     options.name = replica.name.clone();
     options.cluster = Cluster::New { members: replica.members.clone(), token: "minipod".to_owned() };
     // Each member publishes its client URLs when it runs. If a member that has published a URL starts with an empty
@@ -186,7 +185,7 @@ async fn open_replica(
     let listener = TcpListener::bind(replica.listen).await;
     let listener = listener.map_err(|source| StartError::Listen { address: replica.listen, source })?;
     let mut store = open_embedded(options, config, metrics).await?;
-    let relays = RelayApi::new(Arc::clone(tunnels), pki.clone());
+    let relays = RelayApi::new(Arc::clone(tunnels), dialer.pki.clone());
     let services = Routes::new(RelaysServer::new(relays.clone()))
         .add_service(KeyPeersServer::new(relays))
         .add_service(StorePeersServer::new(PeersApi(own_member(&store).await?)));

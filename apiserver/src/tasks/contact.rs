@@ -41,70 +41,85 @@ const TIDY_PAUSE_PER_NODE: Duration = Duration::from_millis(2);
 /// Longest pause after a failed attempt to write a summary.
 const MAX_RETRY_PAUSE: Duration = Duration::from_secs(1);
 
-/// Watches the nodes and writes this server's summary, until the shutdown. A node is marked when it has been silent for
-/// `grace`.
-pub async fn run(
-    registry: Arc<Registry>,
-    sessions: Arc<Sessions>,
-    members: Members,
-    recorder: Recorder,
-    grace: Duration,
-    shutdown: Shutdown,
-) {
-    let watcher = Watcher { registry: &registry, sessions: &sessions, recorder: &recorder, grace };
-    // The two loops run concurrently, because it can take long to mark many nodes and their pods. If this server wrote
-    // no summary in the meantime, the other servers would consider its nodes silent.
-    tokio::join!(watcher.watch_nodes(&shutdown), publish_summaries(&registry, &sessions, &members, grace, &shutdown));
-    // Deletes this server's summary, so that the others do not look for nodes here.
-    let gone = KeyWrite::Delete(keys::replica(&sessions.identity().id));
-    if let Err(error) = registry.storage.txn(Vec::new(), vec![gone]).await {
-        tracing::debug!(%error, "the summary of sessions stays behind");
-    }
-}
-
-/// Writes this server's summary regularly, until the shutdown.
-async fn publish_summaries(
-    registry: &Registry,
-    sessions: &Sessions,
-    members: &Members,
-    grace: Duration,
-    shutdown: &Shutdown,
-) {
-    let every = (grace / 3).clamp(Duration::from_millis(100), Duration::from_secs(5));
-    loop {
-        // While the feed from the store is broken, a write would fail too.
-        let outcome = match registry.cache.trouble() {
-            None => write_summary(registry, sessions, members, every).await,
-            Some(trouble) => Err(ApiError::Unavailable(trouble)),
-        };
-        if let Err(error) = &outcome {
-            tracing::debug!(%error, "the summary of sessions is not written");
-        }
-        // Cancel safe: a sleep.
-        tokio::select! {
-            () = tokio::time::sleep(if outcome.is_ok() { every } else { every.min(MAX_RETRY_PAUSE) }) => {}
-            () = shutdown.asked() => return,
-        }
-    }
-}
-
-/// Checks the nodes for silence.
-struct Watcher<'a> {
-    registry: &'a Registry,
-    sessions: &'a Sessions,
-    recorder: &'a Recorder,
+/// Watches the nodes, and writes this server's summary.
+pub(crate) struct ContactTask {
+    pub registry: Arc<Registry>,
+    pub sessions: Arc<Sessions>,
+    pub members: Members,
+    pub recorder: Recorder,
     /// How long a node may be silent.
-    grace: Duration,
+    pub grace: Duration,
 }
 
-impl Watcher<'_> {
+impl ContactTask {
+    /// Runs until the shutdown.
+    pub async fn run(self, shutdown: Shutdown) {
+        // The two loops run concurrently, because it can take long to mark many nodes and their pods. If this server
+        // wrote no summary in the meantime, the other servers would consider its nodes silent.
+        tokio::join!(self.watch_nodes(&shutdown), self.publish_summaries(&shutdown));
+        // Deletes this server's summary, so that the others do not look for nodes here.
+        let gone = KeyWrite::Delete(keys::replica(&self.sessions.identity().id));
+        if let Err(error) = self.registry.storage.txn(Vec::new(), vec![gone]).await {
+            tracing::debug!(%error, "the summary of sessions stays behind");
+        }
+    }
+
+    /// Writes this server's summary regularly, until the shutdown.
+    async fn publish_summaries(&self, shutdown: &Shutdown) {
+        let every = (self.grace / 3).clamp(Duration::from_millis(100), Duration::from_secs(5));
+        loop {
+            // While the feed from the store is broken, a write would fail too.
+            let outcome = match self.registry.cache.trouble() {
+                None => self.write_summary(every).await,
+                Some(trouble) => Err(ApiError::Unavailable(trouble)),
+            };
+            if let Err(error) = &outcome {
+                tracing::debug!(%error, "the summary of sessions is not written");
+            }
+            // Cancel safe: a sleep.
+            tokio::select! {
+                () = tokio::time::sleep(if outcome.is_ok() { every } else { every.min(MAX_RETRY_PAUSE) }) => {}
+                () = shutdown.asked() => return,
+            }
+        }
+    }
+
+    async fn write_summary(&self, interval: Duration) -> Result<(), ApiError> {
+        let ContactTask { registry, sessions, members, .. } = self;
+        let (ours, nodes) = (sessions.identity(), sessions.nodes());
+        let replicas = registry.cache.replicas();
+        let mut writes = Vec::new();
+        // A lone server without nodes writes nothing, so that an idle store stays idle.
+        let is_alone = replicas.keys().all(|id| *id == ours.id);
+        let had_nodes = replicas.get(&ours.id).is_some_and(|seen| !seen.nodes.is_empty());
+        // A repeated summary is only a sign of life for other servers, and each write wears an SD card. The members
+        // decide too, because a server of version 0.1.0 reads summaries but writes none while it has no nodes.
+        let is_stored = replicas.get(&ours.id).is_some_and(|seen| *seen.nodes == *nodes);
+        if is_alone && is_stored && members.is_only_member().await {
+            return Ok(());
+        }
+        if !nodes.is_empty() || had_nodes || !is_alone {
+            writes.push(KeyWrite::Put(keys::replica(&ours.id), ours.summary(nodes).encode_to_vec()));
+        }
+        let old = replicas
+            .into_iter()
+            .filter(|(id, seen)| *id != ours.id && seen.at.elapsed() > interval * SUMMARY_INTERVALS);
+        writes.extend(old.map(|(id, _)| KeyWrite::Delete(keys::replica(&id))));
+        if writes.is_empty() {
+            return Ok(());
+        }
+        writes.truncate(registry.storage.max_ops());
+        registry.storage.txn(Vec::new(), writes).await?;
+        Ok(())
+    }
+
     /// Marks silent nodes, and removes pods from lost and deleted nodes, until the shutdown.
     async fn watch_nodes(&self, shutdown: &Shutdown) {
-        let Watcher { registry, sessions, grace, .. } = *self;
+        let (registry, sessions, grace) = (&self.registry, &self.sessions, self.grace);
         let every = (grace / 8).clamp(Duration::from_millis(50), Duration::from_secs(1));
         let mut tick = tokio::time::interval(every);
         tick.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
-        let mut remover = Remover::new(registry, sessions, self.recorder, grace);
+        let mut remover = Remover::new(self);
         // When the feed from the store broke; `None` while it runs.
         let mut broken_since = None::<Instant>;
         let mut tidied = Instant::now();
@@ -158,16 +173,26 @@ impl Watcher<'_> {
     }
 
     /// Tells the agents of deleted nodes about the deletion, and forgets the contacts and sessions of these nodes.
+    /// The record of a session stays while any server has that session.
     async fn forget_deleted(&self) -> Result<(), ApiError> {
-        let Watcher { registry, sessions, .. } = *self;
+        let ContactTask { registry, sessions, .. } = self;
         sessions.end_revoked();
         sessions.forget(|name| registry.cache.has(Kind::Node, name));
         sessions.tell_deleted(|name| !registry.cache.has(Kind::Node, name), ORPHAN_GRACE);
-        forget_sessions(registry, sessions).await
+        for (node, revision) in registry.cache.orphaned_sessions() {
+            let is_held = registry.cache.has_replica(|seen| seen.nodes.contains(&node));
+            if is_held || sessions.locate(&node) == SessionLocation::Here {
+                continue;
+            }
+            let key = keys::session(&node);
+            // The guard keeps the record of a session that has begun meanwhile.
+            registry.storage.txn(vec![Guard::new(key.clone(), revision)], vec![KeyWrite::Delete(key)]).await?;
+        }
+        Ok(())
     }
 
     async fn mark_silent(&self, nodes: &[Arc<CachedObject>]) -> Result<(), ApiError> {
-        let Watcher { registry, sessions, grace, .. } = *self;
+        let (registry, sessions, grace) = (&self.registry, &self.sessions, self.grace);
         let now = Instant::now();
         for entry in registry.cache.troubled_nodes() {
             // Another server may have marked the node because it learned of the contact too late. The agent does not
@@ -195,13 +220,13 @@ impl Watcher<'_> {
             }
             // This also runs if the node is marked already, because the server that marked it may have ended before it
             // marked the pods.
-            mark_pods(registry, sessions, &entry.key, grace, &no_new_session).await?;
+            self.mark_pods(&entry.key, &no_new_session).await?;
         }
         Ok(())
     }
 
     async fn mark_node(&self, name: &str, no_new_session: &Guard) -> Result<(), ApiError> {
-        let Watcher { registry, sessions, grace, .. } = *self;
+        let (registry, sessions, grace) = (&self.registry, &self.sessions, self.grace);
         let message = format!("the node has not been heard from for more than {} s", grace.as_secs_f64());
         let mut is_marked = false;
         let written = registry.modify_without_admission_while(Kind::Node, name, Some(no_new_session), |object| {
@@ -241,7 +266,7 @@ impl Watcher<'_> {
 
     /// Removes the marks of a node whose agent is connected.
     async fn unmark_node(&self, name: &str) -> Result<(), ApiError> {
-        let registry = self.registry;
+        let registry = &self.registry;
         let mut silent_seconds = None;
         let written = registry.modify_without_admission(Kind::Node, name, |object| {
             let marked = object.as_node().filter(|node| self.has_outdated_mark(name, node));
@@ -256,58 +281,45 @@ impl Watcher<'_> {
             }))
         });
         match written.await {
-            Ok(written) => outage::tell_end(self.recorder, written.object.meta(), silent_seconds),
+            Ok(written) => outage::tell_end(&self.recorder, written.object.meta(), silent_seconds),
             Err(ApiError::NotFound { .. }) => {}
             Err(error) => return Err(error),
         }
         Ok(())
     }
-}
 
-async fn write_summary(
-    registry: &Registry,
-    sessions: &Sessions,
-    members: &Members,
-    interval: Duration,
-) -> Result<(), ApiError> {
-    let (ours, nodes) = (sessions.identity(), sessions.nodes());
-    let replicas = registry.cache.replicas();
-    let mut writes = Vec::new();
-    // A lone server without nodes writes nothing, so that an idle store stays idle.
-    let is_alone = replicas.keys().all(|id| *id == ours.id);
-    let had_nodes = replicas.get(&ours.id).is_some_and(|seen| !seen.nodes.is_empty());
-    // A repeated summary is only a sign of life for other servers, and each write wears an SD card. The members decide
-    // too, because a server of version 0.1.0 reads summaries but writes none while it has no nodes.
-    let is_stored = replicas.get(&ours.id).is_some_and(|seen| *seen.nodes == *nodes);
-    if is_alone && is_stored && members.is_only_member().await {
-        return Ok(());
-    }
-    if !nodes.is_empty() || had_nodes || !is_alone {
-        writes.push(KeyWrite::Put(keys::replica(&ours.id), ours.summary(nodes).encode_to_vec()));
-    }
-    let old =
-        replicas.into_iter().filter(|(id, seen)| *id != ours.id && seen.at.elapsed() > interval * SUMMARY_INTERVALS);
-    writes.extend(old.map(|(id, _)| KeyWrite::Delete(keys::replica(&id))));
-    if writes.is_empty() {
-        return Ok(());
-    }
-    writes.truncate(registry.storage.max_ops());
-    registry.storage.txn(Vec::new(), writes).await?;
-    Ok(())
-}
-
-/// Deletes the session records of deleted nodes that have no session on any server.
-async fn forget_sessions(registry: &Registry, sessions: &Sessions) -> Result<(), ApiError> {
-    for (node, revision) in registry.cache.orphaned_sessions() {
-        let is_held = registry.cache.has_replica(|seen| seen.nodes.contains(&node));
-        if is_held || sessions.locate(&node) == SessionLocation::Here {
-            continue;
+    /// Marks the pods of a silent node as not ready. Their node and phase do not change.
+    async fn mark_pods(&self, node: &str, no_new_session: &Guard) -> Result<(), ApiError> {
+        let ContactTask { registry, sessions, .. } = self;
+        for entry in registry.cache.pods_of(node) {
+            let needs_mark =
+                |pod: &Pod| !pod.is_terminal() && pod.condition("Ready").is_none_or(|ready| ready.status != "False");
+            if !entry.object.as_pod().is_some_and(needs_mark) {
+                continue;
+            }
+            let marked = registry.modify_without_admission_while(
+                Kind::Pod,
+                &entry.key,
+                Some(no_new_session),
+                |object: &Object| {
+                    let Some(pod) = object.as_pod().filter(|pod| !pod.is_terminal()) else { return Ok(Verdict::Keep) };
+                    if sessions.silence(node, Instant::now()) < self.grace {
+                        return Ok(Verdict::Keep);
+                    }
+                    let mut pod = pod.clone();
+                    let message = format!("node {node} is silent");
+                    let changed =
+                        pod.status_mut().set_condition("Ready", "False", NODE_NOT_READY, &message, registry.now());
+                    Ok(if changed { Verdict::put(pod) } else { Verdict::Keep })
+                },
+            );
+            match marked.await {
+                Ok(_) | Err(ApiError::NotFound { .. } | ApiError::Overtaken(_)) => {}
+                Err(error) => return Err(error),
+            }
         }
-        let key = keys::session(&node);
-        // The guard keeps the record of a session that has begun meanwhile.
-        registry.storage.txn(vec![Guard::new(key.clone(), revision)], vec![KeyWrite::Delete(key)]).await?;
+        Ok(())
     }
-    Ok(())
 }
 
 /// Whether a silent node still needs its condition or its taint.
@@ -318,38 +330,4 @@ fn lacks_mark(node: &Node) -> bool {
 /// Whether the node is ready, or has no Ready condition yet.
 fn may_be_used(node: &Node) -> bool {
     node.condition("Ready").is_none_or(|ready| ready.status == "True")
-}
-
-/// Marks the pods of a silent node as not ready. Their node and phase do not change.
-async fn mark_pods(
-    registry: &Registry,
-    sessions: &Sessions,
-    node: &str,
-    grace: Duration,
-    no_new_session: &Guard,
-) -> Result<(), ApiError> {
-    for entry in registry.cache.pods_of(node) {
-        let needs_mark =
-            |pod: &Pod| !pod.is_terminal() && pod.condition("Ready").is_none_or(|ready| ready.status != "False");
-        if !entry.object.as_pod().is_some_and(needs_mark) {
-            continue;
-        }
-        let marked =
-            registry.modify_without_admission_while(Kind::Pod, &entry.key, Some(no_new_session), |object: &Object| {
-                let Some(pod) = object.as_pod().filter(|pod| !pod.is_terminal()) else { return Ok(Verdict::Keep) };
-                if sessions.silence(node, Instant::now()) < grace {
-                    return Ok(Verdict::Keep);
-                }
-                let mut pod = pod.clone();
-                let message = format!("node {node} is silent");
-                let changed =
-                    pod.status_mut().set_condition("Ready", "False", NODE_NOT_READY, &message, registry.now());
-                Ok(if changed { Verdict::put(pod) } else { Verdict::Keep })
-            });
-        match marked.await {
-            Ok(_) | Err(ApiError::NotFound { .. } | ApiError::Overtaken(_)) => {}
-            Err(error) => return Err(error),
-        }
-    }
-    Ok(())
 }

@@ -14,11 +14,7 @@ use std::{
 use minipod_api_types::{ClusterView as _, Job, PodReplacementPolicy};
 use minipod_apiserver_cache::entry::CachedObject;
 use minipod_apiserver_storage::{Guard, KeyWrite, error::ApiError, keys, planted::Bug};
-use minipod_apiserver_tunnels::sessions::Sessions;
-use minipod_apiserver_write::{
-    events::Recorder,
-    registry::{Registry, Verdict, delete::ORPHAN_GRACE},
-};
+use minipod_apiserver_write::registry::{Registry, Verdict, delete::ORPHAN_GRACE};
 use minipod_clock::Timers;
 use minipod_proto::{
     Kind, Resource,
@@ -26,15 +22,11 @@ use minipod_proto::{
     v1::Pod,
 };
 
-use super::taints::tolerance_left;
+use super::{contact::ContactTask, taints::tolerance_left};
 
 /// Moves or deletes the pods that must leave their nodes.
 pub(super) struct Remover<'a> {
-    registry: &'a Registry,
-    sessions: &'a Sessions,
-    recorder: &'a Recorder,
-    /// How long a node may be silent.
-    grace: Duration,
+    task: &'a ContactTask,
     /// Deleted nodes that have pods, each with the time at which this server noticed that.
     deleted: HashMap<String, Instant>,
     /// Lost nodes whose pods cannot move because too few nodes are heard. The set prevents repeated `MoveHeld` events.
@@ -42,22 +34,23 @@ pub(super) struct Remover<'a> {
 }
 
 impl<'a> Remover<'a> {
-    pub(super) fn new(registry: &'a Registry, sessions: &'a Sessions, recorder: &'a Recorder, grace: Duration) -> Self {
-        Remover { registry, sessions, recorder, grace, deleted: HashMap::new(), blocked_nodes: HashSet::new() }
+    pub(super) fn new(task: &'a ContactTask) -> Self {
+        Remover { task, deleted: HashMap::new(), blocked_nodes: HashSet::new() }
     }
 
     /// Moves or deletes the pods that must leave lost nodes now. The next call retries after a failure.
     pub(super) async fn empty_lost(&mut self) -> Result<(), ApiError> {
-        let nodes = &self.registry.cache.troubled_nodes();
+        let ContactTask { registry, sessions, recorder, grace, .. } = self.task;
+        let nodes = &registry.cache.troubled_nodes();
         let already_reported = std::mem::take(&mut self.blocked_nodes);
         let mut heard = None;
         for (entry, node) in nodes.iter().filter_map(|entry| Some((entry, entry.object.as_node()?))) {
             let Some(taint) = node_loss::unreachable(node) else { continue };
-            let silence = self.sessions.silence(&entry.key, Instant::now());
+            let silence = sessions.silence(&entry.key, Instant::now());
             let Some(guards) = self.guards_if_lost(&entry.key, entry.revision, silence) else { continue };
             let timers = Timers::now();
             let is_due = |pod: &Pod| {
-                let is_replaced = silence >= self.grace + MOVE_AFTER_GRACE && self.is_replaceable(pod);
+                let is_replaced = silence >= *grace + MOVE_AFTER_GRACE && self.is_replaceable(pod);
                 let due = if is_replaced {
                     node_loss::replaced_at(pod, taint)
                 } else {
@@ -65,7 +58,7 @@ impl<'a> Remover<'a> {
                 };
                 due.is_ok() && tolerance_left(pod, taint, timers) == Some(Duration::ZERO)
             };
-            let mut pods = self.registry.cache.pods_of(&entry.key);
+            let mut pods = registry.cache.pods_of(&entry.key);
             pods.retain(|pod| pod.object.as_pod().is_some_and(is_due));
             let (heard, all) = *heard.get_or_insert_with(|| self.count_heard(nodes));
             for pod in pods {
@@ -76,7 +69,7 @@ impl<'a> Remover<'a> {
                 self.blocked_nodes.insert(entry.key.clone());
                 if !already_reported.contains(&entry.key) {
                     let message = format!("only {heard} of {all} nodes are heard: the pod moves when half of them are");
-                    self.recorder.of_pod(pod.object.meta(), ("Warning", "MoveHeld", message));
+                    recorder.of_pod(pod.object.meta(), ("Warning", "MoveHeld", message));
                 }
             }
         }
@@ -89,35 +82,36 @@ impl<'a> Remover<'a> {
         let Some((kind, owner)) = node_loss::replacer(pod).filter(|_| !node_loss::is_movable(pod)) else {
             return false;
         };
-        let stored = self.registry.cache.get(kind, &format!("{}/{}", pod.namespace(), owner.name));
+        let stored = self.task.registry.cache.get(kind, &format!("{}/{}", pod.namespace(), owner.name));
         match stored.filter(|stored| stored.object.meta().uid == owner.uid) {
             Some(owner) => {
                 owner.typed::<Job>().is_none_or(|job| job.spec.pod_replacement_policy != PodReplacementPolicy::Failed)
             }
             // The owner is gone, so the pod needs no replacement if the garbage collector is deleting it too.
-            None => pod.is_terminating() && self.registry.cache.obeys_owners(pod.uid()),
+            None => pod.is_terminating() && self.task.registry.cache.obeys_owners(pod.uid()),
         }
     }
 
     /// The number of heard nodes, and of all nodes. `troubled` is sorted by name, and has all tainted nodes.
     fn count_heard(&self, troubled: &[Arc<CachedObject>]) -> (usize, usize) {
-        let (now, all) = (Instant::now(), self.registry.cache.all(Kind::Node));
+        let (now, all) = (Instant::now(), self.task.registry.cache.all(Kind::Node));
         let is_tainted = |name: &String| {
             let found = troubled.binary_search_by(|entry| entry.key.cmp(name));
             found.is_ok_and(|at| troubled[at].object.as_node().and_then(node_loss::unreachable).is_some())
         };
-        let is_heard =
-            |entry: &&Arc<CachedObject>| !is_tainted(&entry.key) && self.sessions.silence(&entry.key, now) < self.grace;
+        let is_heard = |entry: &&Arc<CachedObject>| {
+            !is_tainted(&entry.key) && self.task.sessions.silence(&entry.key, now) < self.task.grace
+        };
         (all.iter().filter(is_heard).count(), all.len())
     }
 
     /// If the node is lost, returns guards that make a move fail when the lease or the Node object changes meanwhile.
     /// `revision` is that of the Node object, or 0 for a deleted node.
     fn guards_if_lost(&self, node: &str, revision: i64, silence: Duration) -> Option<[Guard; 2]> {
-        let lease = self.registry.cache.lease_of(node);
+        let lease = self.task.registry.cache.lease_of(node);
         let rest =
             lease.as_ref().map(|seen| if Bug::MoveBeforeDeadline.is_planted() { Duration::ZERO } else { seen.rest() });
-        is_lost(rest, silence, self.grace).then(|| {
+        is_lost(rest, silence, self.task.grace).then(|| {
             let no_new_lease = Guard::new(keys::node_lease(node), lease.map_or(0, |seen| seen.revision));
             [no_new_lease, Guard::new(keys::object(Kind::Node, node), revision)]
         })
@@ -126,18 +120,18 @@ impl<'a> Remover<'a> {
     async fn move_pod(&self, pod: &Arc<CachedObject>, guards: &[Guard], why: &str) -> Result<(), ApiError> {
         let (old, node) = (pod.object.meta(), pod.node());
         let written = match pod.object.as_pod().is_some_and(node_loss::is_movable) {
-            true => self.registry.move_pod(pod, guards).await?,
-            false => self.registry.give_up_pod(pod, guards).await?,
+            true => self.task.registry.move_pod(pod, guards).await?,
+            false => self.task.registry.give_up_pod(pod, guards).await?,
         };
         match written {
             Verdict::Put(new) if new.meta().uid != old.uid => {
                 tracing::warn!(pod = pod.key, node, "the pod is made anew, because its node {why}");
                 let message = format!("node {node} {why}: this pod replaces the one with the uid {}", old.uid);
-                self.recorder.of_pod(new.meta(), ("Warning", "Moved", message));
+                self.task.recorder.of_pod(new.meta(), ("Warning", "Moved", message));
             }
             Verdict::Remove => {
                 let message = format!("node {node} {why}: the pod is removed without the node's report");
-                self.recorder.of_pod(old, ("Normal", "Removed", message));
+                self.task.recorder.of_pod(old, ("Normal", "Removed", message));
             }
             Verdict::Put(_) | Verdict::Keep => {}
         }
@@ -147,7 +141,7 @@ impl<'a> Remover<'a> {
     /// Moves or removes the pods of nodes that were deleted some time ago, and then deletes the nodes' leases. No agent
     /// will report the end of these pods.
     pub(super) async fn empty_deleted(&mut self) -> Result<(), ApiError> {
-        let Registry { cache, storage, .. } = self.registry;
+        let Registry { cache, storage, .. } = &*self.task.registry;
         let mut deleted = cache.nodes_with_pods();
         deleted.retain(|node| !cache.has(Kind::Node, node));
         self.deleted.retain(|node, _| deleted.contains(node));
@@ -158,7 +152,7 @@ impl<'a> Remover<'a> {
             }
             for pod in cache.pods_of(&node) {
                 if !pod.object.as_pod().is_some_and(|pod| node_loss::is_movable(pod) && !pod.is_terminal()) {
-                    self.registry.remove_without_node(&pod).await?;
+                    self.task.registry.remove_without_node(&pod).await?;
                 } else if let Some(guards) = self.guards_if_lost(&node, 0, since) {
                     self.move_pod(&pod, &guards, "was deleted").await?;
                 }

@@ -232,7 +232,7 @@ async fn quotas_and_limit_ranges_bound_updates() {
 #[tokio::test]
 async fn a_refused_write_costs_no_quota() {
     // No controller corrects the count.
-    let secure = Secure::with_config(|config| config.has_controllers = false).await;
+    let secure = Secure::with_config(|config| config.settings.values.has_controllers = false).await;
     let admin = User::with_role(&secure, "cluster-admin", "").await;
     secure.add(object("ResourceQuota", "name: a", "spec: {hard: {secrets: 2}}")).await;
     for (metadata, code) in [

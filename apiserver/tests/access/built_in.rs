@@ -21,7 +21,7 @@ const SLICE: &str = "/apis/discovery.k8s.io/v1/namespaces/default/endpointslices
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_new_cluster_has_the_objects_of_every_cluster() {
-    let secure = Secure::with_config(|config| config.has_controllers = false).await;
+    let secure = Secure::with_config(|config| config.settings.values.has_controllers = false).await;
     let admin = User::with_role(&secure, "cluster-admin", "").await;
     let port = format!("\"port\":{}", secure.address.port());
     for (path, text) in [
@@ -56,7 +56,7 @@ async fn a_new_cluster_has_the_objects_of_every_cluster() {
     }
 
     let mut changed = config(&secure.cluster.etcd);
-    changed.service_range = "10.96.0.0/12".parse().expect("a range");
+    changed.settings.values.services = "10.96.0.0/12".parse().expect("a range");
     let _other = Server::start(changed).await;
     admin.until_shown(SERVICE_CIDR, "10.96.0.0/12").await;
 }

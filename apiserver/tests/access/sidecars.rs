@@ -93,7 +93,7 @@ async fn a_cluster_sidecar_comes_first_and_takes_kube_system_only_by_name() {
 #[tokio::test]
 async fn a_client_of_grpc_cannot_write_the_list_of_helpers() {
     // No controller repairs the list.
-    let secure = Secure::with_config(|config| config.has_controllers = false).await;
+    let secure = Secure::with_config(|config| config.settings.values.has_controllers = false).await;
     secure.add(object("Sidecar", "name: a", &spec("", ""))).await;
     let stored = add_pod(&secure, "name: a").await;
     let (mut of_old_client, mut changed) = (stored.clone(), stored.clone());

@@ -279,7 +279,7 @@ fn comparable(object: &Object) -> Json {
 async fn both_transports_store_and_refuse_the_same() {
     let samples: BTreeMap<String, Sample> =
         serde_json::from_value(yaml(include_str!("../../testdata/kinds.yaml"))).expect("samples");
-    let start = || Secure::with_config(|config| config.has_controllers = false);
+    let start = || Secure::with_config(|config| config.settings.values.has_controllers = false);
     let clusters = [start().await, start().await];
     let channels = clusters.each_ref().map(|it| it.with(&it.authority, ("admin", MASTERS), SystemTime::now()));
     for kind in Kind::ALL.into_iter().filter(|kind| *kind != Kind::ComponentStatus) {

@@ -143,7 +143,7 @@ async fn parses_by_kind(secure: &Secure, admin: &User<'_>, name: &str) -> Vec<(&
 
 #[tokio::test]
 async fn the_steps_of_a_write_share_one_parse() {
-    let secure = Secure::with_config(|config| config.has_controllers = false).await;
+    let secure = Secure::with_config(|config| config.settings.values.has_controllers = false).await;
     let admin = User::with_role(&secure, "cluster-admin", "").await;
     // A creation has one parse for the steps, and one for the answer. A patch has one more for its base, and one for
     // the steps' stored object. The read of a stored Service or Ingress has a further one, for the cache's indexes.

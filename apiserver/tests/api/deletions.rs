@@ -1,7 +1,6 @@
 //! Deletions that wait for other objects.
 
 use minipod_apiserver::serve::Config;
-use minipod_apiserver_write::settings::Setting;
 use minipod_proto::{
     Kind, manifest,
     v1::{ListRequest, Object, PatchRequest},
@@ -121,14 +120,14 @@ async fn a_definition_outlasts_the_dependents_of_its_objects_across_a_restart() 
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_definition_waits_for_no_dependents_in_a_cluster_without_controllers() {
-    let Cluster { etcd, server } = Cluster::with(|config| config.has_controllers = false).await;
+    let Cluster { etcd, server } = Cluster::with(|config| config.settings.values.has_controllers = false).await;
     // A registration waits until the cluster's settings are stored.
     register(&server, node("n", "1", "1Gi", "10")).await;
     make(&server, Kind::ConfigMap, &format!("metadata: {{name: m, {}}}", owner("Shop"))).await;
     define_shops(&server).await;
     server.stop().await;
 
-    let without_flags = Server::start(Config { unnamed: Setting::ALL.into(), ..config(&etcd) }).await;
+    let without_flags = Server::start(Config { settings: Default::default(), ..config(&etcd) }).await;
     without_flags.objects().await.delete(delete(KIND, "", NAME)).await.expect("marked");
     until_gone(&without_flags, KIND, "", NAME).await;
     assert_eq!(read(&without_flags, "ConfigMap", "default", "m").await["metadata"]["deletionTimestamp"], Json::Null);

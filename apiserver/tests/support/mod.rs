@@ -17,6 +17,7 @@ use minipod_apiserver_auth::door::PlainRule;
 use minipod_apiserver_cache::Limits;
 use minipod_apiserver_pki::PkiSlot;
 use minipod_apiserver_storage::{RawEvent, Storage};
+use minipod_apiserver_write::settings::{Chosen, Setting};
 use minipod_component_base::shutdown::{Shutdown, Trigger};
 use minipod_proto::v1::{
     Container, Node, Object, Pod, RegisterRequest, ResourceRequirements, nodes_client::NodesClient,
@@ -157,16 +158,12 @@ pub fn config(etcd: &Etcd) -> Config {
         pki: minipod_apiserver_pki::Settings::default(),
         advertise: String::new(),
         metrics_listen: Some(SocketAddr::from(([127, 0, 0, 1], 0))),
-        cluster_cidr: "10.42.0.0/16".parse().expect("a good range"),
-        service_range: Default::default(),
-        has_controllers: true,
+        settings: Chosen { named: Setting::ALL.into(), ..Chosen::default() },
         controller_tasks: minipod_apiserver::controller_manager::TASKS_AT_ONCE,
-        unnamed: Default::default(),
         node_grace: Duration::from_secs(600),
         keep_history: None,
         audit: Default::default(),
         oidc: Default::default(),
-        pod_security: minipod_apiserver_write::pod_security::Level::Privileged,
         limits: Limits::default(),
     }
 }

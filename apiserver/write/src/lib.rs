@@ -23,4 +23,3 @@ pub mod resource;
 pub mod settings;
 
 pub use admission::{ingress_class::built_in_ingress_class, service_links::mark_old_namespaces};
-pub use minipod_apiserver_kinds::BUILT_IN_CLASSES;

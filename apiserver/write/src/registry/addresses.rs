@@ -15,7 +15,6 @@ use minipod_proto::{
 };
 
 use super::Registry;
-pub use crate::settings::ServiceRange;
 
 /// The key of the Service through which pods reach the API. Only this Service gets the first cluster IP.
 pub const API_SERVICE: &str = "default/kubernetes";

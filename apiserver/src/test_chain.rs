@@ -1,0 +1,76 @@
+//! For tests of single controllers: a write chain over an embedded store, without ports and without other tasks.
+
+use std::{sync::Arc, time::Duration};
+
+use futures_util::future::BoxFuture;
+use minipod_api_types::WebhookClientConfig;
+use minipod_apiserver_auth::Access;
+use minipod_apiserver_binding::Binder;
+use minipod_apiserver_cache::{Cache, Limits, feed};
+use minipod_apiserver_pki::PkiSlot;
+use minipod_apiserver_storage::{Storage, following};
+use minipod_apiserver_write::{
+    chain::WriteChain,
+    events::{Queue, Recorder},
+    extensions::{Extensions, SendError, WebhookSender},
+    registry::Registry,
+};
+use minipod_component_base::{
+    metrics::Registry as Metrics,
+    shutdown::{Shutdown, Trigger},
+};
+use minipod_store::service::{Config, Store};
+use serde_json::Value as Json;
+use tempfile::TempDir;
+
+pub struct TestChain {
+    pub chain: Arc<WriteChain>,
+    pub events: Queue,
+    pub store: Store,
+    _feed: Trigger,
+    _dir: TempDir,
+}
+
+impl TestChain {
+    pub async fn start() -> TestChain {
+        let dir = tempfile::tempdir().expect("a directory");
+        let store = Store::open(Config::alone(dir.path().join("store"))).await.expect("a new store");
+        let client = store.client(None).await.expect("a client");
+        let follower = store.client(Some(following())).await.expect("a client");
+        let storage = Storage::from_clients(&client, &follower, 128);
+        let metrics = Arc::new(Metrics::default());
+        let cache = Cache::new(Limits::default(), &metrics);
+        let (trigger, shutdown) = Shutdown::manual();
+        tokio::spawn(feed::follow(Arc::clone(&cache), storage.clone(), shutdown));
+        until(|| cache.trouble().is_none()).await;
+
+        let access = Access::new(Arc::clone(&cache), PkiSlot::default(), None);
+        let registry = Arc::new(Registry::new(storage, cache, &metrics));
+        let (recorder, events) = Recorder::new(&metrics);
+        let binder = Arc::new(Binder::new(Arc::clone(&registry), recorder.clone(), Arc::clone(&metrics)));
+        let extensions =
+            Arc::new(Extensions::new(Arc::clone(&registry), Arc::new(NoAnswers), Arc::clone(&access), metrics));
+        let chain =
+            Arc::new(WriteChain { registry, binder, recorder, access, extensions, injectors: Default::default() });
+        TestChain { chain, events, store, _feed: trigger, _dir: dir }
+    }
+}
+
+/// Waits for a condition. The time limit only ends a hang.
+pub async fn until(holds: impl Fn() -> bool) {
+    let wait = async {
+        while !holds() {
+            tokio::time::sleep(Duration::from_millis(5)).await;
+        }
+    };
+    tokio::time::timeout(Duration::from_secs(60), wait).await.expect("the condition holds in time");
+}
+
+/// Lets each call of a webhook fail, without a connection.
+struct NoAnswers;
+
+impl WebhookSender for NoAnswers {
+    fn post<'a>(&'a self, _: &'a WebhookClientConfig, _: &'a str, _: String) -> BoxFuture<'a, Result<Json, SendError>> {
+        Box::pin(async { Err("no answer".into()) })
+    }
+}
