@@ -157,9 +157,70 @@ async fn evict(chain: &WriteChain, pod: &Arc<CachedObject>, taint: &Taint, node:
 
 #[cfg(test)]
 mod tests {
-    use minipod_proto::v1::{Time, Toleration};
+    use std::time::Instant;
+
+    use minipod_apiserver_storage::KeyWrite;
+    use minipod_proto::v1::{Object, Time, Toleration};
+    use serde_json::{Value as Json, json};
 
     use super::*;
+    use crate::test_chain::{TestChain, until};
+
+    fn object(kind: Kind, mut json: Json) -> Object {
+        json["apiVersion"] = kind.api_version().into();
+        json["kind"] = kind.name().into();
+        Object::from_json(kind, json).expect("an object")
+    }
+
+    /// Checks the time that a pod's task gives to the queue. The test does not wait for that time.
+    async fn expect_pause(controller: &TaintController, pod: &str, pause_s: u64) {
+        let (before, pause) = (Instant::now(), Duration::from_secs(pause_s));
+        let outcome = controller.reconcile(&(Kind::Pod, format!("default/{pod}")), None).await;
+        let Ok(TaskOutcome::Done { again_at: Some(due) }) = outcome else { panic!("{pod}: {outcome:?}") };
+        assert!((before + pause..=Instant::now() + pause).contains(&due), "{pod}: {:?}", due - before);
+    }
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn a_task_pauses_for_a_toleration_after_a_refused_deletion_and_while_the_store_is_away() {
+        let mut test = TestChain::start().await;
+        let controller = TaintController { chain: Arc::clone(&test.chain) };
+        let (chain, registry) = (&controller.chain, &controller.chain.registry);
+        chain.ensure_well_known_namespace("default").await.expect("a namespace");
+        let webhook = json!({
+            "name": "guard.example.com",
+            "clientConfig": {"url": "https://guard.example.com/"},
+            "rules": [{"operations": ["DELETE"], "apiGroups": [""], "apiVersions": ["v1"], "resources": ["pods"]}],
+            "admissionReviewVersions": ["v1"],
+            "sideEffects": "None",
+            "failurePolicy": "Fail",
+        });
+        let guard = json!({"metadata": {"name": "guard"}, "webhooks": [webhook]});
+        chain.create_if_missing(object(Kind::ValidatingWebhookConfiguration, guard)).await.expect("a webhook");
+
+        let taint = json!({"key": "a", "effect": "NoExecute", "timeAdded": registry.now().plus_seconds(-1)});
+        let mut objects = vec![(Kind::Node, json!({"metadata": {"name": "n1"}, "spec": {"taints": [taint]}}))];
+        for (name, seconds) in [("due", 0), ("patient", 3_600)] {
+            let toleration = json!({"operator": "Exists", "effect": "NoExecute", "tolerationSeconds": seconds});
+            let spec = json!({"nodeName": "n1", "tolerations": [toleration]});
+            objects.push((Kind::Pod, json!({"metadata": {"namespace": "default", "name": name}, "spec": spec})));
+        }
+        for (kind, json) in objects {
+            let stored = object(kind, json);
+            let write = KeyWrite::Put(keys::object(kind, &stored.key()), stored.encode_inner());
+            registry.storage.txn(Vec::new(), vec![write]).await.expect("the store answers");
+        }
+        registry.catch_up().await.expect("the store answers");
+
+        expect_pause(&controller, "patient", 60).await;
+        expect_pause(&controller, "due", 10).await;
+        let event = test.events.receiver.try_recv().expect("an event").report;
+        assert!(event.reason == "FailedEviction" && event.message.contains("guard.example.com"), "{event:?}");
+
+        test.store.shutdown().await;
+        until(|| registry.cache.trouble().is_some()).await;
+        expect_pause(&controller, "due", 1).await;
+        assert!(test.events.receiver.try_recv().is_err(), "no deletion is tried without the store");
+    }
 
     #[test]
     fn a_toleration_lasts_its_seconds_whatever_the_clock_has_shown() {
