@@ -14,12 +14,13 @@ use std::time::Duration;
 
 use minipod_podshim::cgroup::{Cgroups, Group};
 use minipod_proto::DEFAULT_GRACE_SECONDS;
+use minipod_proto::Resource;
 use minipod_proto::resources::{Resources, container_requests, pod_requests};
 use minipod_proto::v1::{Container, Pod};
 
 use crate::clock::boot_ms;
 use crate::image::gc;
-use crate::manifest::{Uid, grace_ms, key_of};
+use crate::manifest::{Uid, grace_ms};
 use crate::metrics::DISK_LIMIT_SIGNAL;
 use crate::node::machine::{FileSystem, memory, tasks};
 use crate::node::pressure::disk_limits::{self, DiskUse};
@@ -44,12 +45,9 @@ pub struct HousekeepingSettings {
     pub images: gc::Policy,
     /// The agent's data directory. Its file system is the disk that pods use.
     pub data_dir: PathBuf,
-    /// Name of the cgroup that contains all pods.
-    pub cgroup_root: String,
 }
 
 /// The task that protects the node, and the state that it keeps between its rounds.
-#[derive(Debug)]
 pub struct Housekeeper {
     settings: HousekeepingSettings,
     host: Arc<PodHost>,
@@ -99,7 +97,7 @@ impl Housekeeper {
     fn measure(&mut self) -> Option<CrossedThreshold> {
         let signals = signals(&self.settings.data_dir);
         let (conditions, crossed) = eviction::observe(&self.settings.eviction, &mut self.history, &signals, boot_ms());
-        self.host.node.set_conditions(conditions);
+        self.host.node.note(|node| node.conditions = conditions);
         crossed
     }
 
@@ -170,7 +168,7 @@ impl Housekeeper {
 
     /// The pod's use of the node's resources. Disk use is slow to measure, so it is 0 unless `with_disk` is set.
     fn pod_use(&self, uid: &Uid, pod: &Pod, with_disk: bool) -> PodUse {
-        let group = self.cgroups.as_ref().map(|cgroups| cgroups.pod(&self.settings.cgroup_root, &uid.0));
+        let group = self.cgroups.as_ref().map(|cgroups| cgroups.pod(self.host.cgroup_root(), &uid.0));
         let disk = if with_disk { self.disk_use(uid, pod) } else { DiskUse::default() };
         let runs = self.host.states.get(uid).map(|state| state.runs).unwrap_or_default();
         let used = Group::working_set_bytes;
@@ -189,9 +187,8 @@ impl Housekeeper {
         };
         let spec = pod.spec();
         let requests: Resources = pod_requests(spec).unwrap_or_default();
-        let (namespace, name) = key_of(pod);
         PodUse {
-            name: format!("{namespace}/{name}"),
+            name: pod.key(),
             priority: spec.priority.unwrap_or(0),
             grace_ms: grace_ms(spec.termination_grace_period_seconds.unwrap_or(DEFAULT_GRACE_SECONDS)),
             memory: use_of(group.as_ref().map_or(0, used), requests.memory_bytes),

@@ -2,9 +2,10 @@
 
 use std::path::{Path, PathBuf};
 
+use minipod_proto::Resource;
 use minipod_proto::v1::Pod;
 
-use crate::manifest::{Uid, key_of};
+use crate::manifest::Uid;
 
 /// Longest file name that a file system allows. A pod's name alone can have 253 bytes.
 const MAX_NAME_BYTES: usize = 255;
@@ -223,12 +224,12 @@ impl Paths {
     /// The directory with a pod's logs: `<namespace>_<name>_<uid>`.
     #[must_use]
     pub fn logs_of(&self, pod: &Pod, uid: &Uid) -> PathBuf {
-        let (namespace, name) = key_of(pod);
+        let (namespace, name) = (pod.namespace(), pod.name());
         // The uid alone identifies the pod. The names are there for people, and the pod's name is cut to the space that
         // is left.
         let room = MAX_NAME_BYTES.saturating_sub(namespace.len() + uid.0.len() + "__".len());
-        let name: String = plain(&name).chars().take(room).collect();
-        self.logs().join(format!("{}_{name}_{uid}", plain(&namespace)))
+        let name: String = plain(name).chars().take(room).collect();
+        self.logs().join(format!("{}_{name}_{uid}", plain(namespace)))
     }
 
     /// The directory with the logs of a container.

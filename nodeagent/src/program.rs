@@ -7,7 +7,7 @@ use std::process::ExitCode;
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::agent::{Agent, AgentError};
+use crate::agent::Agent;
 use crate::api::dialer::Dialer;
 use crate::config::Config;
 use crate::node::{dns, gateway, moving_addresses};
@@ -113,18 +113,19 @@ async fn run(mut config: Config, has_servers: bool) -> Result<(), String> {
         let agent = agent.clone();
         tokio::spawn(async move { login.keep_renewed_at(|| agent.known_servers()).await });
     }
-    serve_metrics(&agent, &config, shutdown.clone()).await.map_err(|error| report::chain(&error))?;
+    serve_metrics(&agent, &config, shutdown.clone()).await?;
     agent.open_kubelet_port(&config).await?;
     agent.prepare_machine(&config);
-    agent.network.open_saved().await;
-    agent.policies.apply().await;
+    agent.host.network.open_saved().await;
+    agent.host.policies.apply().await;
     agent.reserve_servers();
-    agent.services.apply().await;
+    agent.host.services.apply().await;
     // Before the registration, so that the node's status keeps a gateway that runs.
-    agent.node.set_gateway(agent.gateway.apply().await);
+    let gateway = agent.gateway.apply().await;
+    agent.host.node.note(|node| node.gateway = gateway);
     let housekeeper = agent.housekeeper();
     let adopted = agent.adopt_pods();
-    tracing::info!(node = agent.node.name, adopted, "the agent is up");
+    tracing::info!(node = agent.host.node.name, adopted, "the agent is up");
     let mut is_shut_down = false;
     let until_end = async {
         tokio::select! {
@@ -151,15 +152,15 @@ async fn run(mut config: Config, has_servers: bool) -> Result<(), String> {
         // Never returns.
         () = agent.keep_machine_prepared(&config) => {}
         // Never returns.
-        () = agent.network.keep_repaired() => {}
+        () = agent.host.network.keep_repaired() => {}
         // Never returns.
-        () = agent.network.keep_probing() => {}
+        () = agent.host.network.keep_probing() => {}
         // Never returns.
-        () = agent.services.keep(|refused| agent.node.set_refused_ports(refused)) => {}
+        () = agent.host.services.keep(|refused| agent.host.node.note(|node| node.refused_ports = refused)) => {}
         // Never returns.
-        () = agent.policies.keep() => {}
+        () = agent.host.policies.keep() => {}
         // Never returns.
-        () = agent.gateway.keep(|gateway| agent.node.set_gateway(gateway)) => {}
+        () = agent.gateway.keep(|gateway| agent.host.node.note(|node| node.gateway = gateway)) => {}
         // Never returns.
         () = agent.keep_access_log() => {}
         // Never returns.
@@ -188,11 +189,11 @@ async fn log_in(config: &Config) -> Result<Option<DaemonLogin>, String> {
 }
 
 /// Serves metrics and health. The agent is healthy when it can run pods and report their state.
-async fn serve_metrics(agent: &Arc<Agent>, config: &Config, shutdown: Shutdown) -> Result<(), AgentError> {
-    let registry = agent.metrics.registry.clone();
+async fn serve_metrics(agent: &Arc<Agent>, config: &Config, shutdown: Shutdown) -> Result<(), String> {
+    let registry = agent.host.metrics.registry.clone();
     let health = agent.clone();
     let health = move || health.health();
     let listen = config.metrics_listen;
     let served = http::serve(listen, registry, Arc::new(health), shutdown).await;
-    served.map(drop).map_err(|error| AgentError::Metrics(format!("{listen}: {error}")))
+    served.map(drop).map_err(|error| format!("serve metrics: {listen}: {error}"))
 }

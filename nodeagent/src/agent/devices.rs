@@ -16,10 +16,14 @@ impl Agent {
     pub async fn keep_devices(&self) {
         let devices = &self.host.devices;
         let mut generation = devices.generation();
-        self.node.set_devices(devices.counts());
+        let note_counts = || {
+            let counts = devices.counts();
+            self.host.node.note(|node| node.devices = counts);
+        };
+        note_counts();
         let report = async {
             while generation.changed().await.is_ok() {
-                self.node.set_devices(devices.counts());
+                note_counts();
                 self.host.start_inputs.send_replace(());
             }
         };

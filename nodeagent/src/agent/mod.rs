@@ -18,6 +18,9 @@ use std::time::Duration;
 
 use minipod_podshim::program::Program;
 use minipod_proto::conditions::of_other_cluster;
+use minipod_proto::features::{
+    CLAIM_DIRECTORIES, CLAIM_WORK, GATEWAY, GATEWAY_SERVICE, HELPERS, INSPECTION, PERSISTENT_VOLUMES,
+};
 use tokio::sync::watch;
 
 use crate::api::cluster::Membership;
@@ -40,7 +43,6 @@ use crate::image::pull::Puller;
 use crate::image::{ImageError, ImageStore, StoreOptions};
 use crate::kubelet_dirs::KubeletDirs;
 use crate::manifest::Uid;
-use crate::metrics::Metrics;
 use crate::net::{Cidr, NetConfig, PolicyRules, ServiceRules};
 use crate::node::allocatable;
 use crate::node::dns::DnsProcess;
@@ -75,57 +77,36 @@ use minipod_fs::{FileError, file_error};
 /// The reason why the agent cannot start.
 #[derive(Debug, thiserror::Error)]
 pub enum AgentError {
-    /// The flags for eviction or for the removal of images are inconsistent: a soft threshold has no grace period, or
-    /// the low image threshold is not below the high one.
+    /// A flag has a value that the agent cannot use, or the program podshim or pause is missing.
     #[error("{0}")]
-    Eviction(String),
+    Settings(String),
     /// The agent cannot create a directory or its lock file.
     #[error(transparent)]
     Directory(#[from] FileError),
-    /// The agent cannot find the program podshim or pause.
-    #[error("{0}")]
-    Helper(String),
     /// The agent cannot open the list of the pods' user ids.
     #[error("open the book of pods' user ids")]
     Users(#[from] UsersError),
     /// The agent cannot open the image store.
     #[error("open the image store")]
     Images(#[from] ImageError),
-    /// The agent cannot use `--registry-credentials`.
-    #[error("{0}")]
-    Registries(String),
     /// The path of `--run-dir` is too long for the sockets below it.
     #[error("run directory {0} is too long for the sockets in it: at most {1} bytes")]
     RunDir(String, usize),
     /// Another agent uses the same run directory.
     #[error("run directory {} is in use by another agent", .0.display())]
     InUse(PathBuf),
-    /// The agent cannot serve metrics and health.
-    #[error("serve metrics: {0}")]
-    Metrics(String),
 }
 
 /// All parts of the agent. No other module uses this type: each part gets the parts that it needs.
-#[derive(Debug)]
 pub struct Agent {
-    /// This node.
-    pub node: Arc<LocalNode>,
-    /// The pods' addresses, and the routes to the pods of other nodes.
-    pub network: Arc<NodeNetwork>,
-    /// The packet rules and the names of Services.
-    pub services: Arc<NodeServices>,
-    /// The packet rules of NetworkPolicies.
-    pub policies: Arc<NodePolicies>,
     /// The process that serves Ingresses.
     pub gateway: Arc<NodeGateway>,
-    /// The agent's metrics.
-    pub metrics: Arc<Metrics>,
     /// The node's part in the addresses that move between the nodes.
     addresses: Arc<NodeAddresses>,
     /// The node's pods.
     pods: Arc<Pods>,
     /// The parts that the pods' workers use.
-    host: Arc<PodHost>,
+    pub host: Arc<PodHost>,
     /// Serves the requests of users, such as `logs`, `exec` and `port-forward`.
     streams: Arc<Streams>,
     /// Keeps a session with an API server.
@@ -162,8 +143,8 @@ impl Agent {
         let supervisors = supervisors(config)?;
         let users = UserRanges::open(paths.users(), config.pod_user_ids)?;
         let store = ImageStore::open(&config.data_dir, StoreOptions::default())?;
-        let puller = Puller::new(store.clone(), config.registries().map_err(AgentError::Registries)?);
-        let housekeeping = housekeeping_settings(config).map_err(AgentError::Eviction)?;
+        let puller = Puller::new(store.clone(), config.registries().map_err(AgentError::Settings)?);
+        let housekeeping = housekeeping_settings(config).map_err(AgentError::Settings)?;
 
         let machine = Machine::read(&config.data_dir, config.stated_allocatable());
         let name = config.node_name(&machine.hostname);
@@ -192,7 +173,7 @@ impl Agent {
         };
         let node = Arc::new(LocalNode::new(name, machine, settings, inputs));
 
-        let (metrics, states) = (Arc::<Metrics>::default(), Arc::<PodStates>::default());
+        let states = Arc::<PodStates>::default();
         let start_inputs = watch::Sender::new(());
         let tokens = Arc::new(Tokens::new(config.max_token_age_ms));
         let images = Arc::new(Images {
@@ -215,9 +196,9 @@ impl Agent {
             kubelet_dirs,
             paths: paths.clone(),
             node: node.clone(),
-            network: network.clone(),
-            services: services.clone(),
-            policies: policies.clone(),
+            network,
+            services,
+            policies,
             sources: sources.clone(),
             tokens,
             mounter,
@@ -230,7 +211,7 @@ impl Agent {
             leases: leases.clone(),
             states: states.clone(),
             start_inputs,
-            metrics: metrics.clone(),
+            metrics: Arc::default(),
             lock,
         });
         let pods =
@@ -238,11 +219,10 @@ impl Agent {
         let streams = Arc::new(Streams {
             limits: StreamLimits::default(),
             host: host.clone(),
-            pages: Arc::new(Pages::new(host.clone(), config.cgroup_root.clone(), config.login_path())),
+            pages: Arc::new(Pages::new(host.clone(), config.login_path())),
             dialer: dialer.clone(),
             cluster: cluster.clone(),
             claim_data: Arc::new(ClaimData::new(node.name.clone(), paths.clone(), states, host.freezer.clone())),
-            cgroup_root: config.cgroup_root.clone(),
         });
         let sessions = Sessions {
             servers: config.server.clone(),
@@ -258,12 +238,7 @@ impl Agent {
             cluster,
         };
         Ok(Self {
-            node,
-            network,
-            services,
-            policies,
             gateway,
-            metrics,
             addresses,
             pods,
             host,
@@ -285,8 +260,8 @@ impl Agent {
     /// Checks that the machine has what containers need, and limits the resources of all pods. A node that lacks
     /// something is not ready.
     pub fn prepare_machine(&self, config: &Config) {
-        let problems = &self.network.problems;
-        problems.note(Part::Kernel, requirements::check_kernel(&self.node.machine.info.kernel_version));
+        let problems = &self.host.network.problems;
+        problems.note(Part::Kernel, requirements::check_kernel(&self.host.node.machine.info.kernel_version));
         let cgroups = requirements::check_cgroups(&config.cgroup_root);
         if cgroups.is_ok() {
             self.enforce_allocatable(config);
@@ -296,7 +271,7 @@ impl Agent {
 
     /// Repeats [`Self::prepare_machine`] while the machine lacks something. Never returns.
     pub async fn keep_machine_prepared(&self, config: &Config) {
-        while [Part::Kernel, Part::Cgroups].into_iter().any(|part| self.network.problems.fails(part)) {
+        while [Part::Kernel, Part::Cgroups].into_iter().any(|part| self.host.network.problems.fails(part)) {
             tokio::time::sleep(CHECK_MACHINE_EVERY).await;
             self.prepare_machine(config);
         }
@@ -308,7 +283,7 @@ impl Agent {
     /// node.
     fn enforce_allocatable(&self, config: &Config) {
         let is_enforced = config.enforce_node_allocatable == "pods";
-        let limits = is_enforced.then_some(&self.node.machine.allocatable);
+        let limits = is_enforced.then_some(&self.host.node.machine.allocatable);
         if let Err(error) = allocatable::set(&config.cgroup_root, limits) {
             tracing::warn!(error = crate::report::chain(&error), "enforce the node's allocatable on its pods");
         }
@@ -339,8 +314,10 @@ impl Agent {
 
     /// Lets the node hold moving addresses. Never returns.
     pub async fn keep_addresses(&self) {
-        let is_connected = || self.is_connected.load(std::sync::atomic::Ordering::Relaxed);
-        self.addresses.keep(is_connected, |addresses| self.node.set_moving_addresses(addresses)).await;
+        let is_connected = || self.is_connected.load(Ordering::Relaxed);
+        self.addresses
+            .keep(is_connected, |addresses| self.host.node.note(|node| node.moving_addresses = addresses))
+            .await;
     }
 
     /// Registers CSI drivers, and looks after the mounted volumes. Never returns.
@@ -378,13 +355,13 @@ impl Agent {
         if !self.is_connected.load(Ordering::Relaxed) {
             return Err(format!("no session with an API server at {}", self.sessions.servers));
         }
-        if self.network.now().is_none() {
+        if self.host.network.now().is_none() {
             return Err("the pod network is not set up".to_owned());
         }
         if self.sessions.cluster.is_connected_to_other_cluster() {
-            return Err(of_other_cluster(&self.node.name));
+            return Err(of_other_cluster(&self.host.node.name));
         }
-        self.network.problems.lack().map_or(Ok(()), |lack| Err(lack.message))
+        self.host.network.problems.lack().map_or(Ok(()), |lack| Err(lack.message))
     }
 }
 
@@ -435,12 +412,12 @@ pub(crate) fn lock_dir(run_dir: &Path) -> Result<std::fs::File, AgentError> {
 }
 
 fn supervisors(config: &Config) -> Result<Supervisors, AgentError> {
-    let podshim = Config::helper(config.podshim.as_ref(), "minipod-podshim").map_err(AgentError::Helper)?;
+    let podshim = Config::helper(config.podshim.as_ref(), "minipod-podshim").map_err(AgentError::Settings)?;
     let podshim = Program::sealed(&podshim).unwrap_or_else(|error| {
         tracing::warn!(%error, "containers are kept from the supervisor's file only while it runs");
         Program::plain(podshim)
     });
-    let pause = Config::helper(config.pause.as_ref(), "minipod-pause").map_err(AgentError::Helper)?;
+    let pause = Config::helper(config.pause.as_ref(), "minipod-pause").map_err(AgentError::Settings)?;
     Ok(Supervisors::new(podshim, pause, config.cgroup_root.clone()))
 }
 
@@ -461,7 +438,6 @@ fn housekeeping_settings(config: &Config) -> Result<HousekeepingSettings, String
         eviction: config.eviction_rules()?,
         images: config.image_rules()?,
         data_dir: config.data_dir.clone(),
-        cgroup_root: config.cgroup_root.clone(),
     })
 }
 
@@ -477,13 +453,8 @@ fn pod_settings(config: &Config) -> PodSettings {
 }
 
 fn node_settings(config: &Config, mut features: Vec<String>) -> NodeSettings {
-    features.push(minipod_proto::features::CLAIM_DIRECTORIES.to_owned());
-    features.push(minipod_proto::features::PERSISTENT_VOLUMES.to_owned());
-    features.push(minipod_proto::features::CLAIM_WORK.to_owned());
-    features.push(minipod_proto::features::GATEWAY.to_owned());
-    features.push(minipod_proto::features::GATEWAY_SERVICE.to_owned());
-    features.push(minipod_proto::features::HELPERS.to_owned());
-    features.push(minipod_proto::features::INSPECTION.to_owned());
+    let always = [CLAIM_DIRECTORIES, PERSISTENT_VOLUMES, CLAIM_WORK, GATEWAY, GATEWAY_SERVICE, HELPERS, INSPECTION];
+    features.extend(always.map(str::to_owned));
     NodeSettings {
         labels: config.labels.clone(),
         taints: config.taints.clone(),

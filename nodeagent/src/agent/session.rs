@@ -4,6 +4,7 @@
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
+use minipod_proto::Resource;
 use minipod_proto::references::{Reference, references};
 use minipod_proto::v1::routes::Route;
 use minipod_proto::v1::server_message::Message;
@@ -13,7 +14,6 @@ use tokio::task::spawn_blocking;
 use super::Agent;
 use crate::api::session::SessionHandler;
 use crate::manifest::helpers::use_run_names;
-use crate::manifest::key_of;
 use crate::net::NodeRoute;
 use crate::node::network::Ranges;
 use crate::pod::recover::{has_pods, remove_strays};
@@ -21,13 +21,13 @@ use crate::volumes::projection::is_projection;
 
 impl SessionHandler for Agent {
     fn registration(&self) -> RegisterRequest {
-        self.node.refresh_ip();
-        let saved = self.network.saved_ranges().map(|ranges| ranges.node.to_string()).unwrap_or_default();
+        self.host.node.refresh_ip();
+        let saved = self.host.network.saved_ranges().map(|ranges| ranges.node.to_string()).unwrap_or_default();
         // The request names the cluster that the node's pods came from. A node without pods may join any cluster, so
         // its request names no cluster.
         let own = self.sessions.cluster.own().filter(|_| has_pods(&self.host.paths, &self.pods)).unwrap_or_default();
         RegisterRequest {
-            node: Some(self.node.object()),
+            node: Some(self.host.node.object()),
             pod_cidr: saved,
             cluster_id: own.cluster,
             node_uid: own.node_uid,
@@ -41,12 +41,12 @@ impl SessionHandler for Agent {
             self.use_servers(server, servers).await;
         }
         let ranges = Ranges::parse(&answer.pod_cidr, &answer.cluster_cidr).map_err(|error| error.to_string())?;
-        self.network.use_ranges(ranges).await
+        self.host.network.use_ranges(ranges).await
     }
 
     fn connected(&self, is_connected: bool) {
         if is_connected {
-            self.node.report_changed_status();
+            self.host.node.report_changed_status();
         }
         self.is_connected.store(is_connected, Ordering::Relaxed);
         self.note_metrics();
@@ -56,7 +56,7 @@ impl SessionHandler for Agent {
         match message.message {
             Some(Message::OpenStream(open)) => self.streams.open(server, open),
             Some(Message::NodeDeleted(deleted)) => tracing::warn!(
-                node = self.node.name,
+                node = self.host.node.name,
                 pods_removed_after_s = deleted.pods_removed_after_seconds,
                 "this machine's Node object was deleted, and its pods are removed: restart this agent if the machine is to stay in the cluster"
             ),
@@ -67,41 +67,38 @@ impl SessionHandler for Agent {
             Some(Message::PodUpsert(pod)) => self.take_pod(pod).await,
             Some(Message::ConfigMap(map)) => {
                 self.host.sources.config_map(&map);
-                let meta = map.metadata.unwrap_or_default();
-                self.refresh_users_of(meta.namespace, Reference::ConfigMap(meta.name)).await;
+                self.refresh_users_of(map.namespace().to_owned(), Reference::ConfigMap(map.name().to_owned())).await;
             }
             Some(Message::Secret(secret)) => {
                 self.host.sources.secret(&secret);
-                let meta = secret.metadata.unwrap_or_default();
-                self.refresh_users_of(meta.namespace, Reference::Secret(meta.name)).await;
+                self.refresh_users_of(secret.namespace().to_owned(), Reference::Secret(secret.name().to_owned())).await;
             }
             Some(Message::Claim(claim)) => {
                 self.host.sources.claim(&claim);
-                let meta = claim.metadata.unwrap_or_default();
-                self.host.mounter.note_claim(&meta.namespace, &meta.name);
-                self.refresh_users_of(meta.namespace, Reference::Claim(meta.name)).await;
+                self.host.mounter.note_claim(claim.namespace(), claim.name());
+                self.refresh_users_of(claim.namespace().to_owned(), Reference::Claim(claim.name().to_owned())).await;
             }
             // Volumes keep their contents, as in Kubernetes. New containers that need this object wait for it.
             Some(Message::SourceGone(gone)) => self.host.sources.remove(&gone),
             Some(Message::PodGone(gone)) => {
-                self.policies.note_gone(&gone.uid);
+                self.host.policies.note_gone(&gone.uid);
                 self.pods.remove(&gone);
             }
             Some(Message::LeaseGrant(grant)) => self.host.leases.take(&grant),
             Some(Message::PodStatusAck(ack)) => self.take_acknowledgement(&ack),
             Some(Message::Routes(routes)) => self.use_routes(routes).await,
             Some(Message::NetworkRules(mut rules)) => {
-                self.policies.take(&mut rules);
-                self.host.sleep.set_groups(self.policies.named_groups());
+                self.host.policies.take(&mut rules);
+                self.host.sleep.set_groups(self.host.policies.named_groups());
                 if rules == minipod_proto::v1::NetworkRules::default() {
                     return;
                 }
                 let is_first = rules.is_complete;
-                self.services.take(rules);
+                self.host.services.take(rules);
                 // Apply the session's first rules at once. That starts the DNS server, which the pods of the snapshot
                 // need.
                 if is_first {
-                    self.services.apply().await;
+                    self.host.services.apply().await;
                 }
             }
             Some(Message::ApiServers(servers)) => self.use_servers(server, &servers).await,
@@ -114,12 +111,12 @@ impl SessionHandler for Agent {
 
     async fn report_network(&self) {
         // Cancel safe: `Notify` keeps a wake-up, and the report follows without another wait.
-        self.network.changed().await;
-        self.node.report_changed_status();
+        self.host.network.changed().await;
+        self.host.node.report_changed_status();
     }
 
     async fn node_removed(&self) {
-        tracing::warn!(node = self.node.name, "this machine's Node object was deleted: the agent ends its pods");
+        tracing::warn!(node = self.host.node.name, "this machine's Node object was deleted: the agent ends its pods");
         self.gateway.take(minipod_proto::v1::GatewayChanges { is_complete: true, ..Default::default() });
         self.addresses.take(Default::default());
         self.take_snapshot(Vec::new()).await;
@@ -129,7 +126,7 @@ impl SessionHandler for Agent {
         self.streams.pages.close_unused_files();
         // Work on pods leaves freed memory in the allocator. After such work the agent returns that memory to the
         // kernel, at most once for each refresh of the node's status.
-        if self.node.refresh_status() && self.host.steps.take_has_worked() {
+        if self.host.node.refresh_status() && self.host.steps.take_has_worked() {
             crate::free_memory::ask_all_threads();
         }
         self.note_metrics();
@@ -139,13 +136,13 @@ impl SessionHandler for Agent {
 impl Agent {
     fn note_metrics(&self) {
         let is_connected = self.is_connected.load(Ordering::Relaxed);
-        self.metrics.note(self.pods.count(), is_connected, self.host.outbox.waiting());
+        self.host.metrics.note(self.pods.count(), is_connected, self.host.outbox.waiting());
     }
 
     async fn take_snapshot(&self, mut pods: Vec<Pod>) {
         self.host.sources.settle();
-        self.policies.save().await;
-        self.policies.note_snapshot(&pods);
+        self.host.policies.save().await;
+        self.host.policies.note_snapshot(&pods);
         pods.iter_mut().for_each(use_run_names);
         self.pods.snapshot(pods);
         self.refresh_volumes(|_| true).await;
@@ -156,15 +153,15 @@ impl Agent {
     }
 
     async fn take_pod(&self, mut pod: Pod) {
-        let uid = pod.metadata.as_ref().map(|meta| meta.uid.clone()).unwrap_or_default();
-        self.policies.save().await;
-        self.policies.note_pod(&pod);
+        let uid = pod.uid().to_owned();
+        self.host.policies.save().await;
+        self.host.policies.note_pod(&pod);
         use_run_names(&mut pod);
         let has_projection = pod.spec().ordinary_volumes().any(is_projection);
         // A change usually concerns only the pod's status, which this agent has reported itself. Then there is nothing
         // to refresh.
         if self.pods.upsert(pod) && has_projection {
-            self.refresh_volumes(move |pod| pod.metadata.as_ref().is_some_and(|meta| meta.uid == uid)).await;
+            self.refresh_volumes(move |pod| pod.uid() == uid).await;
         }
     }
 
@@ -184,7 +181,7 @@ impl Agent {
         // Before the session's snapshot the agent does not have all ConfigMaps and Secrets yet. The snapshot refreshes
         // all volumes.
         if self.host.sources.is_settled() && self.pods.is_referred_to(&namespace, &reference) {
-            let uses = move |pod: &Pod| key_of(pod).0 == namespace && references(pod).contains(&reference);
+            let uses = move |pod: &Pod| pod.namespace() == namespace && references(pod).contains(&reference);
             self.refresh_volumes(uses).await;
         }
     }
@@ -201,12 +198,12 @@ impl Agent {
     async fn use_servers(&self, server: &str, servers: &ApiServers) {
         self.sessions.known.learn(server, servers).await;
         self.reserve_servers();
-        self.network.use_api(self.sessions.known.forward()).await;
+        self.host.network.use_api(self.sessions.known.forward()).await;
     }
 
     /// Keeps Services away from the ports of all API servers that the agent may connect to.
     pub fn reserve_servers(&self) {
-        self.services.reserve_servers([self.sessions.servers.as_slice(), &self.known_servers()].concat());
+        self.host.services.reserve_servers([self.sessions.servers.as_slice(), &self.known_servers()].concat());
     }
 
     /// Sets the routes to the pods of the other nodes.
@@ -214,7 +211,7 @@ impl Agent {
         let Some(routes) = self.sessions.routes.apply(message) else { return };
         let parse =
             |route: &Route| Some(NodeRoute { pod_cidr: route.pod_cidr.parse().ok()?, via: route.via.parse().ok()? });
-        let others = routes.iter().filter(|route| route.node != self.node.name);
-        self.network.use_routes(others.filter_map(parse).collect()).await;
+        let others = routes.iter().filter(|route| route.node != self.host.node.name);
+        self.host.network.use_routes(others.filter_map(parse).collect()).await;
     }
 }

@@ -22,7 +22,7 @@ impl Agent {
     /// server. This agent starts no pod afterwards. [`Agent::keep_session`] must keep running during this call.
     pub async fn shut_down(&self, periods: ShutdownPeriods) {
         tracing::info!(pods = self.pods.count(), ?periods, "the machine shuts down: the agent ends its pods");
-        self.node.announce_shutdown();
+        self.host.node.announce_shutdown();
         self.addresses.withdraw();
         self.stop_pods(periods.ordinary_ms, |pod| pod.spec().priority.unwrap_or(0) < CRITICAL_PRIORITY).await;
         self.stop_pods(periods.critical_ms, |_| true).await;

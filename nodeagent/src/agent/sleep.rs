@@ -17,7 +17,7 @@ impl Agent {
     }
 
     fn send_wake(&self, mut request: WakeRequest, client: Ipv4Addr) {
-        let Some(network) = self.network.now() else { return };
+        let Some(network) = self.host.network.now() else { return };
         request.bridge_address = network.ranges().0.gateway().to_string();
         match network.holder(client) {
             Some(uid) if uid == GATEWAY_UID => request.is_gateway = true,

@@ -1,10 +1,11 @@
 //! Makes the events that users see for a pod. Their reasons are those of Kubernetes.
 
+use minipod_proto::Resource;
 use minipod_proto::v1::{Container, EventReport, Pod};
 
 use crate::image::pull::Fetched;
+use crate::manifest::Uid;
 use crate::manifest::helpers::public_name;
-use crate::manifest::{Uid, key_of};
 
 /// The type of an event.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -18,10 +19,9 @@ pub enum Severity {
 /// An event about the pod as a whole.
 #[must_use]
 pub fn pod_event(pod: &Pod, uid: &Uid, severity: Severity, reason: &str, message: String) -> EventReport {
-    let (namespace, name) = key_of(pod);
     EventReport {
-        namespace,
-        pod: name,
+        namespace: pod.namespace().to_owned(),
+        pod: pod.name().to_owned(),
         uid: uid.0.clone(),
         r#type: match severity {
             Severity::Normal => "Normal".to_owned(),

@@ -97,23 +97,20 @@ impl Sources {
 
     /// Stores a new or changed ConfigMap.
     pub fn config_map(&self, map: &ConfigMap) {
-        let meta = map.metadata.clone().unwrap_or_default();
-        let key = (meta.namespace, Reference::ConfigMap(meta.name));
+        let key = (map.namespace().to_owned(), Reference::ConfigMap(map.name().to_owned()));
         self.put(key, map_content(map), &map.encode_to_vec());
     }
 
     /// Stores a new or changed Secret.
     pub fn secret(&self, secret: &Secret) {
-        let meta = secret.metadata.clone().unwrap_or_default();
-        let key = (meta.namespace, Reference::Secret(meta.name));
+        let key = (secret.namespace().to_owned(), Reference::Secret(secret.name().to_owned()));
         self.put(key, secret_content(secret), &secret.encode_to_vec());
     }
 
     /// Stores a new or changed volume claim. The stored content is the claim's uid, which is a part of the name of the
     /// claim's directory, and whether the claim has had a directory.
     pub fn claim(&self, claim: &PersistentVolumeClaim) {
-        let meta = claim.metadata.clone().unwrap_or_default();
-        let key = (meta.namespace, Reference::Claim(meta.name));
+        let key = (claim.namespace().to_owned(), Reference::Claim(claim.name().to_owned()));
         self.put(key, claim_content(claim), &claim.encode_to_vec());
     }
 

@@ -8,6 +8,7 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use minipod_component_base::lock;
+use minipod_proto::Resource;
 use minipod_proto::accounts::{self, DEFAULT_ACCOUNT, TokenSpec};
 use minipod_proto::v1::identities_client::IdentitiesClient;
 use minipod_proto::v1::{Pod, PodTokenRequest, Time};
@@ -16,7 +17,7 @@ use tonic::transport::Channel;
 use tonic::{Code, Status};
 
 use crate::clock::boot_ms;
-use crate::manifest::{Uid, key_of};
+use crate::manifest::Uid;
 
 /// Time limit for fetching one token, including the wait for a session.
 const FETCH_TIMEOUT: Duration = Duration::from_secs(5);
@@ -155,11 +156,10 @@ impl Tokens {
     }
 
     async fn request_token(&self, pod: &Pod, uid: &Uid, spec: &TokenSpec) -> Result<Token, Status> {
-        let (namespace, name) = key_of(pod);
         let request = PodTokenRequest {
             node: pod.spec().node_name.clone(),
-            namespace,
-            pod: name,
+            namespace: pod.namespace().to_owned(),
+            pod: pod.name().to_owned(),
             uid: uid.0.clone(),
             audience: spec.audience.clone(),
             expiration_seconds: spec.life_s,

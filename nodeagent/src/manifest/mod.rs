@@ -38,12 +38,6 @@ impl std::fmt::Display for Uid {
     }
 }
 
-/// The pod's namespace and name.
-#[must_use]
-pub fn key_of(pod: &Pod) -> (String, String) {
-    pod.metadata.as_ref().map_or_else(Default::default, |meta| (meta.namespace.clone(), meta.name.clone()))
-}
-
 /// Any container with this name, including debug containers.
 #[must_use]
 pub fn any_container<'a>(pod: &'a Pod, name: &str) -> Option<Cow<'a, Container>> {

@@ -29,19 +29,6 @@ pub struct Resources {
     pub memory_limit_bytes: Option<u64>,
 }
 
-/// Values for the cpu and memory controllers. The agent does not set a limit that is `None`.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
-pub struct CgroupValues {
-    /// `cpu.shares` of cgroups version 1.
-    pub cpu_shares: u64,
-    /// `cpu.weight` of cgroups version 2.
-    pub cpu_weight: u64,
-    /// CPU time in each [`CPU_PERIOD_US`], in microseconds.
-    pub cpu_quota_us: Option<u64>,
-    /// Memory limit.
-    pub memory_limit_bytes: Option<u64>,
-}
-
 impl Resources {
     /// Reads the resources of a container or a pod. A missing request defaults to the limit. The API server has
     /// validated the values, so an unreadable value counts as missing.
@@ -126,32 +113,20 @@ impl Resources {
         all
     }
 
-    /// The cgroup values. CPU shares and weight come from the request, the CPU quota from the limit.
+    /// The limits of a container's cgroup. CPU shares and weight come from the request, the CPU quota from the limit.
     #[must_use]
-    pub fn cgroup(&self) -> CgroupValues {
+    pub fn limits(&self) -> Limits {
         let cpu_shares =
             self.cpu_request_milli.map_or(2, |milli| (milli.saturating_mul(1024) / 1000).clamp(2, 262_144));
-        CgroupValues {
-            cpu_shares,
-            cpu_weight: weight_of(cpu_shares),
+        Limits {
+            cpu_shares: Some(cpu_shares),
+            cpu_weight: Some(weight_of(cpu_shares)),
             cpu_quota_us: self
                 .cpu_limit_milli
                 .filter(|milli| *milli > 0)
                 .map(|milli| (milli.saturating_mul(CPU_PERIOD_US) / 1000).clamp(MIN_QUOTA_US, MAX_QUOTA_US)),
-            memory_limit_bytes: self.memory_limit_bytes.filter(|bytes| *bytes > 0),
-        }
-    }
-
-    /// The limits of a container's cgroup.
-    #[must_use]
-    pub fn limits(&self) -> Limits {
-        let values = self.cgroup();
-        Limits {
-            cpu_shares: Some(values.cpu_shares),
-            cpu_weight: Some(values.cpu_weight),
-            cpu_quota_us: values.cpu_quota_us,
             cpu_period_us: CPU_PERIOD_US,
-            memory_limit_bytes: values.memory_limit_bytes,
+            memory_limit_bytes: self.memory_limit_bytes.filter(|bytes| *bytes > 0),
             oom_group: true,
             ..Limits::default()
         }
@@ -214,8 +189,9 @@ mod tests {
     #[test]
     fn cgroup_values_follow_requests_and_limits() {
         let values = |requests: &[(&str, &str)], limits: &[(&str, &str)]| {
-            let values = Resources::of(Some(&requirements(requests, limits))).cgroup();
-            (values.cpu_shares, values.cpu_weight, values.cpu_quota_us, values.memory_limit_bytes)
+            let values = Resources::of(Some(&requirements(requests, limits))).limits();
+            let (shares, weight) = values.cpu_shares.zip(values.cpu_weight).expect("both are always set");
+            (shares, weight, values.cpu_quota_us, values.memory_limit_bytes)
         };
         assert_eq!(values(&[], &[]), (2, 1, None, None));
         assert_eq!(values(&[("cpu", "1")], &[]), (1024, 100, None, None));
@@ -231,7 +207,7 @@ mod tests {
             let resources = Some(requirements(&[("cpu", "1"), ("memory", "1Mi")], limits));
             let container = Container { resources, ..Container::default() };
             let spec = PodSpec { containers: vec![container.clone(), container], ..PodSpec::default() };
-            let values = Resources::of_pod(&spec).cgroup();
+            let values = Resources::of_pod(&spec).limits();
             (values.cpu_quota_us, values.memory_limit_bytes)
         };
         assert_eq!(limits_of_two(&[("cpu", "1"), ("memory", "5Ei")]), (Some(200_000), Some(i64::MAX.unsigned_abs())));

@@ -3,7 +3,6 @@
 use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv4Addr};
 use std::path::PathBuf;
-use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
 
 use minipod_client::Servers;
@@ -89,6 +88,22 @@ pub struct DeviceCount {
     pub healthy: usize,
 }
 
+/// The parts of the node's status that other tasks of the agent find out.
+#[derive(Debug, Clone, Default, PartialEq)]
+pub struct NodeFindings {
+    /// The conditions for memory, disk and process ids.
+    pub conditions: Conditions,
+    /// The ports that the node does not give to Services.
+    pub refused_ports: Vec<RefusedPort>,
+    /// The state of the gateway; `None` without routes.
+    pub gateway: Option<NodeGateway>,
+    /// `None` in a cluster without moving addresses.
+    pub moving_addresses: Option<NodeMovingAddresses>,
+    /// The devices of plugins, by resource.
+    pub devices: BTreeMap<String, DeviceCount>,
+    is_shutting_down: bool,
+}
+
 /// This node.
 #[derive(Debug)]
 pub struct LocalNode {
@@ -101,40 +116,15 @@ pub struct LocalNode {
     ip: Mutex<IpAddr>,
     /// The last measured status, and the time of the measurement on the boot clock.
     last_status: Mutex<Option<(u64, NodeStatus)>>,
-    /// The conditions for memory, disk and process ids.
-    conditions: Mutex<Conditions>,
-    /// The ports that the node does not give to Services.
-    refused_ports: Mutex<Vec<RefusedPort>>,
-    /// The state of the gateway; `None` without routes.
-    gateway: Mutex<Option<NodeGateway>>,
-    /// `None` in a cluster without moving addresses.
-    moving_addresses: Mutex<Option<NodeMovingAddresses>>,
-    /// The devices of plugins, by resource.
-    devices: Mutex<BTreeMap<String, DeviceCount>>,
-    /// Whether the machine is shutting down.
-    is_shutting_down: AtomicBool,
+    findings: Mutex<NodeFindings>,
 }
 
 impl LocalNode {
     /// Determines the node's address. Measures nothing yet.
     #[must_use]
     pub fn new(name: String, machine: Machine, settings: NodeSettings, inputs: StatusInputs) -> Self {
-        let ip = settings.find_ip().unwrap_or(IpAddr::V4(Ipv4Addr::LOCALHOST));
-        let (last_status, conditions, refused_ports, is_shutting_down) = Default::default();
-        Self {
-            name,
-            machine,
-            settings,
-            inputs,
-            ip: Mutex::new(ip),
-            gateway: Mutex::default(),
-            moving_addresses: Mutex::default(),
-            devices: Mutex::default(),
-            last_status,
-            conditions,
-            refused_ports,
-            is_shutting_down,
-        }
+        let ip = Mutex::new(settings.find_ip().unwrap_or(IpAddr::V4(Ipv4Addr::LOCALHOST)));
+        Self { name, machine, settings, inputs, ip, last_status: Mutex::default(), findings: Mutex::default() }
     }
 
     /// This node's IP address.
@@ -206,44 +196,23 @@ impl LocalNode {
     /// The node's conditions for memory, disk and process ids.
     #[must_use]
     pub fn conditions(&self) -> Conditions {
-        *lock(&self.conditions)
+        lock(&self.findings).conditions
     }
 
-    /// Stores the node's conditions for memory, disk and process ids. Reports the node's status if they have changed.
-    pub fn set_conditions(&self, conditions: Conditions) {
-        self.set(&self.conditions, conditions);
-    }
-
-    /// Stores the ports that the node does not give to Services. Reports the node's status if they have changed.
-    pub fn set_refused_ports(&self, refused: Vec<RefusedPort>) {
-        self.set(&self.refused_ports, refused);
-    }
-
-    /// Stores the state of the gateway. Reports the node's status if it has changed.
-    pub fn set_gateway(&self, gateway: Option<NodeGateway>) {
-        self.set(&self.gateway, gateway);
-    }
-
-    /// Stores the node's part in the moving addresses. Reports the node's status if it has changed.
-    pub fn set_moving_addresses(&self, addresses: Option<NodeMovingAddresses>) {
-        self.set(&self.moving_addresses, addresses);
-    }
-
-    /// Stores the numbers of devices. Reports the node's status if they have changed.
-    pub fn set_devices(&self, devices: BTreeMap<String, DeviceCount>) {
-        self.set(&self.devices, devices);
-    }
-
-    fn set<T: Clone + PartialEq>(&self, part: &Mutex<T>, new: T) {
-        let before = std::mem::replace(&mut *lock(part), new.clone());
-        if before != new {
+    /// Stores a finding. Reports the node's status if the finding is new.
+    pub fn note(&self, change: impl FnOnce(&mut NodeFindings)) {
+        let mut findings = lock(&self.findings);
+        let before = findings.clone();
+        change(&mut findings);
+        if *findings != before {
+            drop(findings);
             self.report_changed_status();
         }
     }
 
     /// Reports that the node is not ready any more, because its machine shuts down.
     pub fn announce_shutdown(&self) {
-        self.is_shutting_down.store(true, Ordering::Relaxed);
+        lock(&self.findings).is_shutting_down = true;
         self.report_status();
     }
 
@@ -254,22 +223,23 @@ impl LocalNode {
         let other_cluster = if is_other_cluster { of_other_cluster(&self.name) } else { String::new() };
         let measured = Measured::now(&self.settings.data_dir, (network.now().is_some(), &reach), self.conditions());
         let mut last = lock(&self.last_status);
-        let is_shutting_down = self.is_shutting_down.load(Ordering::Relaxed);
+        let NodeFindings { refused_ports, gateway, moving_addresses, devices, is_shutting_down, .. } =
+            lock(&self.findings).clone();
         let lack = network.problems.lack();
         let measured = Measured { other_cluster: &other_cluster, lack: lack.as_ref(), is_shutting_down, ..measured };
         let previous = last.as_ref().map(|(_, status)| status);
         let mut status = status::node_status(&self.machine, self.ip(), measured, &images.list(), (previous, wall_ms()));
-        for (resource, count) in lock(&self.devices).iter() {
+        for (resource, count) in devices {
             status.capacity.insert(resource.clone(), count.all.to_string());
-            status.allocatable.insert(resource.clone(), count.healthy.to_string());
+            status.allocatable.insert(resource, count.healthy.to_string());
         }
         let endpoints =
             |port: u16| NodeDaemonEndpoints { kubelet_endpoint: Some(DaemonEndpoint { port: port.into() }) };
         status.daemon_endpoints = self.settings.kubelet_port.map(endpoints);
         status.declared_features.clone_from(&self.settings.features);
-        status.refused_ports.clone_from(&lock(&self.refused_ports));
-        status.gateway = lock(&self.gateway).clone().map(Box::new);
-        status.moving_addresses = lock(&self.moving_addresses).clone().map(Box::new);
+        status.refused_ports = refused_ports;
+        status.gateway = gateway.map(Box::new);
+        status.moving_addresses = moving_addresses.map(Box::new);
         *last = Some((boot_ms(), status.clone()));
         status
     }

@@ -8,7 +8,7 @@ use minipod_component_base::exposition::{Exposition, SeriesLabels, labels};
 use minipod_proto::Resource;
 
 use super::Pages;
-use crate::manifest::resources::{CPU_PERIOD_US, CgroupValues};
+use crate::manifest::resources::CPU_PERIOD_US;
 use crate::node::kernel_tables::{Interface, Traffic};
 use crate::node::machine::FileSystem;
 use crate::stats::cgroup::{Details, Reader, Throttling};
@@ -62,16 +62,12 @@ impl Identity<'_> {
 pub(super) fn page(pages: &Pages, reader: &mut Reader) -> String {
     let node = NodeStats::now();
     let interfaces = Interfaces::now();
-    let root = format!("/{}", pages.cgroup_root);
+    let root = format!("/{}", pages.host.cgroup_root());
     let of_machine = Identity { id: "/", ..Identity::default() }.labels();
-    let outer_row = |usage, memory_limit_bytes| {
-        let NodeStats { wall_ms, started_wall_ms, .. } = node;
-        let limits = CgroupValues { memory_limit_bytes, ..CgroupValues::default() };
-        Row { stats: CgroupStats { path: String::new(), wall_ms, started_wall_ms, limits, usage }, ..Row::default() }
-    };
+    let outer_row = |usage, limit_bytes| Row { stats: node.outer_cgroup("", usage, limit_bytes), ..Row::default() };
     let mut rows = vec![(of_machine.clone(), outer_row(node.usage, Some(node.memory_bytes)))];
     if let Some(usage) = reader.usage(".") {
-        let limit_bytes = pages.cgroups.get().and_then(|all| all.root(&pages.cgroup_root).memory_limit_bytes());
+        let limit_bytes = pages.cgroups.get().and_then(|all| all.root(pages.host.cgroup_root()).memory_limit_bytes());
         rows.push((Identity { id: &root, ..Identity::default() }.labels(), outer_row(usage, limit_bytes)));
     }
     let mut traffic: Vec<(SeriesLabels, Interface)> =
@@ -150,7 +146,7 @@ fn specs(page: &mut Exposition, rows: &[(SeriesLabels, Row)]) {
     page.gauge("container_spec_cpu_quota", "The CPU limit, in microseconds of each period.")
         .each(rows, |row| row.stats.limits.cpu_quota_us);
     page.gauge("container_spec_cpu_shares", "The CPU request; 1024 is one processor.")
-        .each(rows, |row| Some(row.stats.limits.cpu_shares).filter(|shares| *shares > 0));
+        .each(rows, |row| row.stats.limits.cpu_shares);
     page.gauge("container_spec_memory_limit_bytes", "The memory limit; 0 if there is none.")
         .each(rows, |row| Some(row.stats.limits.memory_limit_bytes.unwrap_or(0)));
     page.gauge("container_start_time_seconds", "The time of the start, since 1970.")

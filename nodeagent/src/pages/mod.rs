@@ -37,7 +37,6 @@ const PAGES_AT_ONCE: usize = 2;
 #[derive(Debug)]
 pub struct Pages {
     host: Arc<PodHost>,
-    cgroup_root: String,
     /// The kubeconfig file with the node's certificate.
     login: PathBuf,
     started_wall_ms: u64,
@@ -52,10 +51,9 @@ pub struct Pages {
 impl Pages {
     /// Measures nothing yet. `login` is the node's kubeconfig file.
     #[must_use]
-    pub fn new(host: Arc<PodHost>, cgroup_root: String, login: PathBuf) -> Pages {
+    pub fn new(host: Arc<PodHost>, login: PathBuf) -> Pages {
         Pages {
             host,
-            cgroup_root,
             login,
             started_wall_ms: wall_ms(),
             cgroups: OnceLock::new(),
@@ -120,6 +118,6 @@ impl Pages {
                 self.cgroups.get_or_init(|| found)
             }
         };
-        Ok(Reader::open(cgroups, &self.cgroup_root, Arc::clone(&self.cgroup_files)))
+        Ok(Reader::open(cgroups, self.host.cgroup_root(), Arc::clone(&self.cgroup_files)))
     }
 }

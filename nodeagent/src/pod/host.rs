@@ -11,7 +11,7 @@ use tokio::sync::watch;
 
 use super::images::Images;
 use super::pods::Pods;
-use super::shim::{Launch, Supervisors};
+use super::shim::Supervisors;
 use super::state::PodStates;
 use super::step_permits::StepPermits;
 use crate::api::leases::Leases;
@@ -105,10 +105,10 @@ pub struct PodHost {
 }
 
 impl PodHost {
-    /// The data that the start of a pod's supervisor needs.
+    /// The name of the cgroup that contains all pods.
     #[must_use]
-    pub fn launch(&self, uid: &Uid) -> Launch {
-        self.supervisors.launch(uid, self.paths.pod(uid).run)
+    pub fn cgroup_root(&self) -> &str {
+        &self.supervisors.cgroup_root
     }
 
     /// The values that the manifest of a pod can refer to. Values that are known only later, such as the pod's IP

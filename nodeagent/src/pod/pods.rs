@@ -7,11 +7,12 @@ use std::collections::{HashMap, HashSet};
 use std::sync::{Arc, Mutex};
 
 use minipod_component_base::lock;
+use minipod_proto::Resource;
 use minipod_proto::references::{Reference, references};
 use minipod_proto::v1::{Pod, PodGone};
 use tokio::sync::watch;
 
-use crate::manifest::{Uid, key_of, same_but_status};
+use crate::manifest::{Uid, same_but_status};
 use crate::pod::plan::model::Evicted;
 
 /// The desired state of a pod. It is always replaced as a whole, and the worker sees only the newest value.
@@ -70,17 +71,11 @@ struct Inner {
 }
 
 struct WorkerHandle {
-    /// The pod's namespace and name.
-    key: (String, String),
+    /// The pod's `namespace/name`.
+    key: String,
     /// The objects that the newest version of the pod refers to.
     references: Box<[Reference]>,
     desired: watch::Sender<Desired>,
-}
-
-impl std::fmt::Debug for Pods {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("Pods").field("live", &lock(&self.inner).live.len()).finish_non_exhaustive()
-    }
 }
 
 impl Pods {
@@ -154,7 +149,7 @@ impl Pods {
             }
             inner.ended.insert(uid.clone());
         }
-        let next = inner.waiting.iter().find(|(_, pod)| key_of(pod) == ended.key).map(|(uid, _)| uid.clone());
+        let next = inner.waiting.iter().find(|(_, pod)| pod.key() == ended.key).map(|(uid, _)| uid.clone());
         if let Some(next) = next
             && let Some(pod) = inner.waiting.remove(&next)
         {
@@ -211,7 +206,9 @@ impl Pods {
     /// Whether a pod with a worker refers to this ConfigMap, Secret or claim. Those of a new pod arrive before the pod.
     #[must_use]
     pub fn is_referred_to(&self, namespace: &str, reference: &Reference) -> bool {
-        lock(&self.inner).live.values().any(|live| live.references.contains(reference) && live.key.0 == namespace)
+        let inner = lock(&self.inner);
+        let mut users = inner.live.values().filter(|live| live.references.contains(reference));
+        users.any(|live| live.desired.borrow().pod.namespace() == namespace)
     }
 
     /// Uids of the pods that have a worker, and of those that wait for the end of another pod with the same name.
@@ -236,7 +233,7 @@ impl Pods {
 
     fn put(&self, inner: &mut Inner, mut pod: Pod) {
         let Some(uid) = Uid::of(&pod) else {
-            tracing::error!(pod = ?key_of(&pod), "the API server sent a pod without a usable uid");
+            tracing::error!(pod = pod.key(), "the API server sent a pod without a usable uid");
             return;
         };
         shrink_lists(&mut pod);
@@ -254,7 +251,7 @@ impl Pods {
         if pod.is_terminating() && inner.ended.contains(&uid) {
             return;
         }
-        let key = key_of(&pod);
+        let key = pod.key();
         if inner.live.values().any(|live| live.key == key) {
             inner.waiting.insert(uid, pod);
             return;
@@ -266,7 +263,7 @@ impl Pods {
         if inner.is_shutting_down {
             desired.shutdown_ms.get_or_insert(0);
         }
-        let key = key_of(&desired.pod);
+        let key = desired.pod.key();
         let references = references(&desired.pod).into_iter().collect();
         let (sender, receiver) = watch::channel(desired);
         inner.live.insert(uid.clone(), WorkerHandle { key, references, desired: sender });

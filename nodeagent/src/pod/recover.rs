@@ -80,7 +80,7 @@ pub fn remove_strays(host: &PodHost, pods: &Pods) {
     for uid in uids_in(&paths.pods_data()) {
         // A reboot removes all cgroups, unless the node is a container: then they stay in the machine's hierarchy.
         if !pods.has(&uid)
-            && let Err(error) = super::shim::remove_cgroups(&host.launch(&uid))
+            && let Err(error) = host.supervisors.remove_cgroups(&uid)
         {
             tracing::warn!(error = chain(&error), "the cgroups of a pod that is gone stay");
         }

@@ -3,11 +3,12 @@
 
 use std::sync::Arc;
 
+use minipod_proto::Resource;
 use minipod_proto::v1::{Container, ContainerRestartRule, Lifecycle, Pod, PodHelper};
 use minipod_proto::{DEFAULT_GRACE_SECONDS, resize};
 
+use crate::manifest::grace_ms;
 use crate::manifest::resources::Resources;
-use crate::manifest::{grace_ms, key_of};
 use crate::pod::plan::model::{
     ContainerSpecView, Gates, HelperView, Kind, PodSpecView, ResizePolicy, RestartPolicy, RestartRule,
 };
@@ -34,9 +35,8 @@ pub fn pod_spec_view(pod: &Pod) -> PodSpecView {
         resize: ResizePolicy::default(),
         helper: None,
     });
-    let (namespace, name) = key_of(pod);
     PodSpecView {
-        display_name: format!("{namespace}/{name}"),
+        display_name: format!("{}/{}", pod.namespace(), pod.name()),
         containers: init.chain(spec.containers.iter().map(app_view)).chain(debug).collect(),
         restart,
         grace_ms: grace_ms(spec.termination_grace_period_seconds.unwrap_or(DEFAULT_GRACE_SECONDS)),

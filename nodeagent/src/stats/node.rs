@@ -2,7 +2,10 @@
 
 use std::collections::BTreeMap;
 
+use minipod_podshim::protocol::Limits;
+
 use super::cgroup::{Memory, Usage, from_ticks};
+use super::pods::CgroupStats;
 use crate::clock::wall_ms;
 use crate::manifest::Uid;
 use crate::net::{is_veth_name, veth_names};
@@ -31,6 +34,19 @@ fn read(path: &str) -> String {
 }
 
 impl NodeStats {
+    /// Describes the whole machine, or the cgroup of all pods. Both count as started with the machine.
+    #[must_use]
+    pub fn outer_cgroup(&self, path: &str, usage: Usage, memory_limit_bytes: Option<u64>) -> CgroupStats {
+        let limits = Limits { memory_limit_bytes, ..Limits::default() };
+        CgroupStats {
+            path: path.to_owned(),
+            wall_ms: self.wall_ms,
+            started_wall_ms: self.started_wall_ms,
+            limits,
+            usage,
+        }
+    }
+
     /// Measures the machine.
     #[must_use]
     pub fn now() -> NodeStats {

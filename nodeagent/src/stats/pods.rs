@@ -2,12 +2,13 @@
 
 use std::sync::Arc;
 
+use minipod_podshim::protocol::Limits;
 use minipod_proto::v1::Pod;
 
 use super::cgroup::{Reader, Usage};
 use crate::clock::wall_ms;
 use crate::manifest::helpers::public_name;
-use crate::manifest::resources::{CgroupValues, Resources};
+use crate::manifest::resources::Resources;
 use crate::manifest::{Uid, any_container};
 use crate::pod::state::{LatestRun, PodState, PodStates};
 
@@ -21,7 +22,7 @@ pub struct CgroupStats {
     /// The time at which the pod or the container has started.
     pub started_wall_ms: u64,
     /// The limits that the node has granted.
-    pub limits: CgroupValues,
+    pub limits: Limits,
     /// The use of CPU and memory.
     pub usage: Usage,
 }
@@ -69,7 +70,7 @@ fn measure_pod(uid: Uid, state: PodState, reader: &mut Reader) -> Option<PodStat
         path: uid.0.clone(),
         wall_ms: wall_ms(),
         started_wall_ms: started_ms.unwrap_or_else(wall_ms),
-        limits: Resources::of_pod(state.pod.spec()).cgroup(),
+        limits: Resources::of_pod(state.pod.spec()).limits(),
     };
     let mut measure_run = |run_name: &str, run: &LatestRun| {
         let container = any_container(&state.pod, run_name)?;
@@ -80,7 +81,7 @@ fn measure_pod(uid: Uid, state: PodState, reader: &mut Reader) -> Option<PodStat
             path,
             wall_ms: wall_ms(),
             started_wall_ms: run.started_wall_ms,
-            limits: Resources::of_cgroup(state.pod.spec(), &container).cgroup(),
+            limits: Resources::of_cgroup(state.pod.spec(), &container).limits(),
         };
         Some(ContainerStats {
             name: name.to_owned(),

@@ -52,15 +52,21 @@ async fn process_of(container: &RunningContainer) -> Result<Option<(OwnedFd, Ide
     let failed = |error: ShimError| Status::unavailable(crate::report::chain(&error));
     let RunningContainer { shim, name, attempt } = container;
     let find = async || {
-        let processes = shim.state().await.map_err(failed)?.processes;
-        Ok::<_, Status>(processes.into_iter().find(|one| one.name == *name && one.attempt == *attempt))
+        let runs = shim.state().await.map_err(failed)?.runs;
+        let living = runs.into_iter().filter(|run| run.ended.is_none());
+        let mut with_pids = living.filter_map(|run| {
+            let started =
+                run.started.as_ref().filter(|started| started.name == *name && started.attempt == *attempt)?;
+            Some((started.pid, run))
+        });
+        Ok::<_, Status>(with_pids.next())
     };
-    let Some(process) = find().await? else { return Ok(None) };
-    let path = format!("/proc/{}/root", process.pid);
+    let Some((pid, process)) = find().await? else { return Ok(None) };
+    let path = format!("/proc/{pid}/root");
     let root = open(path.as_str(), OFlag::O_PATH | OFlag::O_DIRECTORY | OFlag::O_CLOEXEC, Mode::empty());
     // Checks that the pid was not reused before `open`. The pod's supervisor process (`shim`) is the parent and reaps
     // the process. So while it still reports the process, no other process can have this pid.
-    if find().await?.is_none_or(|now| now.pid != process.pid) {
+    if find().await?.is_none_or(|(pid_now, _)| pid_now != pid) {
         return Ok(None);
     }
     let root = root.map_err(|errno| Status::internal(format!("open the container's root: {}", errno.desc())))?;

@@ -1,7 +1,7 @@
 //! Runs programs in containers for users, and connects users to running programs. Input and output travel as frames
 //! (messages) on a tunnel, the connection to the API server for this request.
 
-use minipod_podshim::protocol::Window;
+use minipod_podshim::protocol::{Empty, Input, Window};
 use minipod_proto::v1::tunnel_frame::Frame;
 use minipod_proto::v1::{AttachStart, ExecFrame, ExecStart, TerminalSize, TunnelFrame, exec_frame};
 use tokio::sync::mpsc;
@@ -9,7 +9,7 @@ use tonic::{Status, Streaming};
 
 use super::RunningContainer;
 use super::tunnel::Tunnel;
-use crate::pod::shim::{ExecInput, ExecOutput, ExecProcess, ExecStreams, ShimError};
+use crate::pod::shim::{ExecOutput, ExecProcess, ExecStreams, ShimError};
 
 /// Runs a program in a container.
 pub(super) async fn exec(tunnel: &mut Tunnel, container: &RunningContainer, start: &ExecStart) -> Result<(), Status> {
@@ -76,7 +76,7 @@ async fn forward_streams(tunnel: &mut Tunnel, start_result: Result<ExecProcess, 
             // read frame.
             input = next_input(&inputs, &mut tunnel.incoming) => match input {
                 Some((permit, input)) => {
-                    let bytes = if let ExecInput::Stdin(data) = &input { data.len() } else { 0 };
+                    let bytes = if let Input::Stdin(data) = &input { data.len() } else { 0 };
                     permit.send(input);
                     tunnel.taken(bytes).await?;
                 }
@@ -102,9 +102,9 @@ fn window(size: TerminalSize) -> Window {
 /// Waits for a free slot in the process's input queue, and then for the user's next input. `None` when the user is
 /// gone.
 async fn next_input<'a>(
-    inputs: &'a mpsc::Sender<ExecInput>,
+    inputs: &'a mpsc::Sender<Input>,
     incoming: &mut Streaming<TunnelFrame>,
-) -> Option<(mpsc::Permit<'a, ExecInput>, ExecInput)> {
+) -> Option<(mpsc::Permit<'a, Input>, Input)> {
     let permit = match inputs.reserve().await {
         Ok(permit) => permit,
         // The process accepts no more input, but it may still have output. So the request continues, and the user's
@@ -115,14 +115,12 @@ async fn next_input<'a>(
     };
     loop {
         let input = match incoming.message().await.ok().flatten()?.frame {
-            Some(Frame::Exec(ExecFrame { frame: Some(exec_frame::Frame::Stdin(data)) })) => {
-                ExecInput::Stdin(data.into())
-            }
+            Some(Frame::Exec(ExecFrame { frame: Some(exec_frame::Frame::Stdin(data)) })) => Input::Stdin(data.into()),
             Some(Frame::Exec(ExecFrame { frame: Some(exec_frame::Frame::StdinClosed(_)) }) | Frame::End(_)) => {
-                ExecInput::StdinClosed
+                Input::StdinClosed(Empty {})
             }
             Some(Frame::Exec(ExecFrame { frame: Some(exec_frame::Frame::Resize(size)) })) => {
-                ExecInput::Resize(window(size))
+                Input::Resize(window(size))
             }
             _ => continue,
         };

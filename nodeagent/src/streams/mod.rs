@@ -56,8 +56,6 @@ pub struct Streams {
     pub dialer: Dialer,
     /// The cluster that the node's pods belong to.
     pub cluster: Arc<Membership>,
-    /// Name of the cgroup that contains all pods.
-    pub cgroup_root: String,
     /// Makes the kubelet's pages.
     pub pages: Arc<Pages>,
     /// Moves, saves and restores the data of claims.
@@ -168,9 +166,9 @@ impl Streams {
             Some(Request::ClaimDirectories(_)) => self.list_claims(tunnel).await,
             Some(Request::ClaimWork(work)) => claim_work::serve(tunnel, &self.claim_data, images, &work).await,
             Some(Request::Inspect(_)) => {
-                inspect::send(tunnel, paths.clone(), self.cgroup_root.clone(), network.now()).await
+                inspect::send(tunnel, paths.clone(), self.host.cgroup_root().to_owned(), network.now()).await
             }
-            Some(Request::Measure(request)) => usage::send(tunnel, (states, &self.cgroup_root), &request).await,
+            Some(Request::Measure(request)) => usage::send(tunnel, (states, self.host.cgroup_root()), &request).await,
             Some(Request::Page(request)) => pages::send(tunnel, &self.pages, &request).await,
             Some(Request::Accept(_)) => self.accept_cluster(),
             Some(Request::GatewayQuestion(question)) => pages::ask_gateway(tunnel, paths.clone(), question).await,

@@ -50,12 +50,14 @@ pub(super) async fn forward(tunnel: &mut Tunnel, pod: &PodState, start: &PortSta
 async fn netns(shim: &Shim) -> Result<Option<Netns>, Status> {
     let failed = |error: ShimError| Status::unavailable(crate::report::chain(&error));
     let before = shim.state().await.map_err(failed)?;
-    let Some(pause) = before.pause_pid else { return Ok(None) };
-    let netns = Netns::of_pid(pause);
+    if before.pause_pid == 0 {
+        return Ok(None);
+    }
+    let netns = Netns::of_pid(before.pause_pid);
     // `pause` may have ended just now, and another process may have got its pid. The pod's supervisor (`shim`) is the
     // parent that reaps `pause`. If the supervisor still reports the same process, the pid was not reused.
     let after = shim.state().await.map_err(failed)?;
-    if (after.pause_pid, after.sandbox_attempt) != (before.pause_pid, before.sandbox_attempt) {
+    if (after.pause_pid, after.sandbox) != (before.pause_pid, before.sandbox) {
         return Ok(None);
     }
     netns.map(Some).map_err(|error| Status::internal(format!("open the pod's network namespace: {error}")))

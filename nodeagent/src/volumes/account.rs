@@ -7,13 +7,13 @@ use std::path::{Path, PathBuf};
 use std::sync::PoisonError;
 
 use minipod_fs::{FileError, file_error};
+use minipod_proto::Resource;
 use minipod_proto::accounts::{TokenSpec, mounts_token};
 use minipod_proto::v1::Pod;
 use nix::sys::statfs::{TMPFS_MAGIC, statfs};
 
 use super::publish::{File, Files, is_published, publish};
 use super::{Writing, fs_group, generated, memory_owner, own};
-use crate::manifest::key_of;
 use crate::paths::PodPaths;
 
 /// The name of the volume's directory.
@@ -72,7 +72,7 @@ pub fn remove(paths: &PodPaths) -> Result<(), FileError> {
 
 fn write(pod: &Pod, dir: &Path, (facts, writing, users): Writing<'_>) -> Result<(), FileError> {
     let file = |name: &str, text: &str| (name.to_owned(), File { bytes: text.into(), mode: 0o644 });
-    let mut files = Files::from([file("namespace", &key_of(pod).0)]);
+    let mut files = Files::from([file("namespace", pod.namespace())]);
     if let Some(token) = facts.tokens.get(&TokenSpec::AUTOMATIC) {
         files.extend([file("token", &token.text), file("ca.crt", &token.authority)]);
     }

@@ -4,7 +4,6 @@ use std::error::Error;
 use std::ffi::OsString;
 use std::fs;
 use std::hash::{BuildHasher as _, BuildHasherDefault, DefaultHasher};
-use std::io;
 use std::net::Ipv4Addr;
 use std::os::fd::{AsFd as _, AsRawFd as _};
 use std::path::{Path, PathBuf};
@@ -98,12 +97,8 @@ impl Launcher {
     /// Ends the gateway, and removes its files with the private keys.
     pub(super) fn remove(&mut self, network: Option<&Network>) -> Result<(), String> {
         self.end(network).map_err(|error| format!("end the gateway: {}", chain(&*error)))?;
-        match fs::remove_dir_all(&self.dir) {
-            Err(error) if error.kind() != io::ErrorKind::NotFound => {
-                Err(format!("remove {}: {error}", self.dir.display()))
-            }
-            _ => Ok(()),
-        }
+        let removed = minipod_fs::ignore_absence(fs::remove_dir_all(&self.dir));
+        removed.map_err(|error| format!("remove {}: {error}", self.dir.display()))
     }
 
     fn save(&mut self, table: &Mutex<Table>) -> Result<(), String> {

@@ -45,7 +45,6 @@ const MAX_ANSWER_BYTES: u64 = 64 << 20;
 const PROBLEM_CHARS: usize = 200;
 
 /// The gateway of this node.
-#[derive(Debug)]
 pub struct NodeGateway {
     network: Arc<NodeNetwork>,
     paths: Paths,

@@ -13,6 +13,8 @@ use prost::bytes::Bytes;
 use super::{files, ports};
 
 /// The rows, and the ports that the API server allows.
+///
+/// Has no `Debug`, because the rows have private keys.
 #[derive(Default)]
 pub(super) struct Table {
     rows: BTreeMap<String, Bytes>,
@@ -21,13 +23,6 @@ pub(super) struct Table {
     waiting: Vec<GatewayChanges>,
     /// The number of changes that this agent has taken.
     version: u64,
-}
-
-/// The rows have private keys.
-impl std::fmt::Debug for Table {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("Table").field("version", &self.version).finish_non_exhaustive()
-    }
 }
 
 /// One version of a table, for its files.

@@ -33,6 +33,8 @@ const CHECK_EVERY: Duration = Duration::from_millis(500);
 const LOCK: &str = "lock";
 
 /// This node's part in the moving addresses.
+///
+/// Has no `Debug`, because the list has a key.
 pub struct NodeAddresses {
     node: String,
     paths: Paths,
@@ -42,13 +44,6 @@ pub struct NodeAddresses {
     resident: Mutex<Resident>,
     has_withdrawn: AtomicBool,
     changed: Notify,
-}
-
-/// The list has a key.
-impl std::fmt::Debug for NodeAddresses {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("NodeAddresses").finish_non_exhaustive()
-    }
 }
 
 impl NodeAddresses {

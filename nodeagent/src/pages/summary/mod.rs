@@ -12,7 +12,6 @@ use super::Pages;
 use super::cpu_rates::{CpuRates, MIN_WINDOW};
 use crate::api::time;
 use crate::clock::{boot_ms, wall_ms};
-use crate::manifest::resources::CgroupValues;
 use crate::node::kernel_tables::Interface;
 use crate::node::machine;
 use crate::stats::cgroup::Reader;
@@ -28,17 +27,13 @@ struct Measured {
 
 impl Measured {
     fn now(pages: &Pages, reader: &mut Reader) -> Measured {
-        let NodeStats { wall_ms, started_wall_ms, memory_bytes, usage, .. } = NodeStats::now();
-        let outer = |path: &str, usage, memory_limit_bytes| {
-            let limits = CgroupValues { memory_limit_bytes, ..CgroupValues::default() };
-            CgroupStats { path: path.to_owned(), wall_ms, started_wall_ms, limits, usage }
-        };
+        let node = NodeStats::now();
         let mut pods = pods::measure(&pages.host.states, reader);
         for pod in &mut pods {
             pod.containers.retain(|container| !container.is_outgoing);
         }
-        let all_pods = reader.usage(".").map(|usage| outer(".", usage, None));
-        Measured { node: outer("/", usage, Some(memory_bytes)), all_pods, pods }
+        let all_pods = reader.usage(".").map(|usage| node.outer_cgroup(".", usage, None));
+        Measured { node: node.outer_cgroup("/", node.usage, Some(node.memory_bytes)), all_pods, pods }
     }
 
     fn update(&self, rates: &mut CpuRates) -> bool {

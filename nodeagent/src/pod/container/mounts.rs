@@ -47,6 +47,10 @@ fn bind(source: &Path, target: &str, readonly: bool) -> Mount {
     }
 }
 
+fn bind_shared_memory(source: &Path) -> Mount {
+    Mount { nosuid: true, nodev: true, noexec: true, idmapped: false, ..bind(source, SHM, false) }
+}
+
 /// All mounts of the container, in the order in which the supervisor makes them.
 ///
 /// # Errors
@@ -68,12 +72,8 @@ pub(super) fn all(
     };
     let shm = match input.memory {
         SharedMemory::Sandbox => kernel(MountKind::SharedMemory, SHM, false, true),
-        SharedMemory::Node => {
-            Mount { nosuid: true, nodev: true, noexec: true, idmapped: false, ..bind(Path::new(SHM), SHM, false) }
-        }
-        SharedMemory::Mounted => {
-            Mount { nosuid: true, nodev: true, noexec: true, idmapped: false, ..bind(&paths.shm(), SHM, false) }
-        }
+        SharedMemory::Node => bind_shared_memory(Path::new(SHM)),
+        SharedMemory::Mounted => bind_shared_memory(&paths.shm()),
     };
     let termination = match container.termination_message_path.as_str() {
         "" => TERMINATION_LOG.to_owned(),

@@ -236,20 +236,13 @@ pub fn container(input: &Input<'_>) -> Result<ContainerSpec, ConfigError> {
 fn check_supported(spec: &PodSpec, context: Option<&SecurityContext>) -> Result<(), ConfigError> {
     let own_users = spec.has_own_users();
     let proc_mount = context.map_or("", |context| context.proc_mount.as_str());
-    let unsupported_fields = [
-        (
-            !(matches!(proc_mount, "" | "Default") || proc_mount == "Unmasked" && own_users),
-            "securityContext.procMount without hostUsers: false",
-        ),
-        (
-            own_users && spec.volumes.iter().any(|volume| volume.image.is_some()),
-            "an image volume with hostUsers: false",
-        ),
-    ];
-    unsupported_fields
-        .iter()
-        .find(|(used, _)| *used)
-        .map_or(Ok(()), |(_, field)| Err(ConfigError::Unsupported((*field).to_owned())))
+    if !(matches!(proc_mount, "" | "Default") || proc_mount == "Unmasked" && own_users) {
+        return Err(ConfigError::Unsupported("securityContext.procMount without hostUsers: false".to_owned()));
+    }
+    if own_users && spec.volumes.iter().any(|volume| volume.image.is_some()) {
+        return Err(ConfigError::Unsupported("an image volume with hostUsers: false".to_owned()));
+    }
+    Ok(())
 }
 
 /// Checks that the pod's user namespace has the container's user and groups. No process in the namespace can have other

@@ -8,6 +8,7 @@ use std::os::unix::fs::PermissionsExt as _;
 use std::path::{Path, PathBuf};
 
 use minipod_podshim::protocol::{ContainerSpec, LogSpec, Resize, ResizeContainer};
+use minipod_proto::Resource;
 use minipod_proto::accounts::TOKEN_PATH;
 use minipod_proto::v1::Container;
 
@@ -15,7 +16,6 @@ use super::sandbox::{blame_limit, hostnames, shared_memory};
 use super::{Job, StepError, StepOutput, container, set_mode, shim, threads};
 use crate::devices::Edits;
 use crate::image::{ImageError, ImageRecord};
-use crate::manifest::key_of;
 use crate::manifest::resources::Resources;
 use crate::pod::container::{ConfigError, process, spec};
 use crate::pod::failpoints::failpoint;
@@ -30,7 +30,7 @@ const KEPT_LOGS: u32 = 2;
 
 /// Creates the directories of a run, for its root file system and its log.
 pub(super) fn make_run_dirs(job: &Job, name: &str, attempt: u32) -> Result<(), FileError> {
-    let paths = job.host.paths.pod(&job.uid).container(name, attempt);
+    let paths = job.paths().container(name, attempt);
     let log = job.host.paths.log_file(&job.pod, &job.uid, name, attempt);
     for dir in [&*paths.upper, &*paths.work, &*paths.root].into_iter().chain(log.parent()) {
         std::fs::create_dir_all(dir).map_err(file_error("create", dir))?;
@@ -84,19 +84,19 @@ pub(super) fn prepare_run(
     };
     let has_links = pod_spec.additions.as_ref().is_some_and(|additions| additions.service_links);
     let facts = PodFacts {
-        account_volume: volumes::account::find(&job.host.paths.pod(&job.uid)).filter(|_| gets_token),
-        pod_ip: if job.pod_ip.is_empty() { job.host.node.ip().to_string() } else { job.pod_ip.clone() },
+        account_volume: volumes::account::find(&job.paths()).filter(|_| gets_token),
+        pod_ip: if job.record.pod_ip.is_empty() { job.host.node.ip().to_string() } else { job.record.pod_ip.clone() },
         device_variables: devices.variables.clone(),
         hostname: hostnames(job)?.uts,
-        services: if has_links { job.host.services.of_namespace(&key_of(&job.pod).0) } else { Vec::new() },
-        volumes: volumes::empty_dirs(&job.pod, &job.host.paths.pod(&job.uid)),
+        services: if has_links { job.host.services.of_namespace(job.pod.namespace()) } else { Vec::new() },
+        volumes: volumes::empty_dirs(&job.pod, &job.paths()),
         ..job.host.facts(&job.pod)
     };
     let images = &job.host.images.store;
     let user = images
         .resolve_user(image, &spec::user_text(&job.pod, &container, &image.config))
         .map_err(|error: ImageError| StepError::Config(crate::report::chain(&error)))?;
-    let pod_paths = job.host.paths.pod(&job.uid);
+    let pod_paths = job.paths();
     let log = job.host.paths.log_file(&job.pod, &job.uid, name, attempt);
     let choice = seccomp::choice(&job.pod, &container, job.host.security.seccomp_default);
     let set = process::capabilities(container.security_context.as_deref())?;
@@ -197,7 +197,7 @@ pub(super) async fn start_container(
 /// Removes the root file systems of earlier runs, and the logs of all runs except the newest two. This runs in the
 /// background and does not delay the start.
 fn forget_old_attempts(job: &Job, name: &str, attempt: u32) {
-    let roots = job.host.paths.pod(&job.uid).attempts(name);
+    let roots = job.paths().attempts(name);
     let logs = job.host.paths.log_file(&job.pod, &job.uid, name, attempt).parent().map(Path::to_owned);
     let kubelet_dirs = job.host.kubelet_dirs.clone();
     tokio::task::spawn_blocking(move || {
@@ -239,7 +239,7 @@ pub(super) async fn kill_container(job: &Job, name: &str, grace_ms: u64) -> Resu
             stop_signal(&container, image.as_ref())
         }
     };
-    shim(job)?.kill(name, job.attempt, signal, grace_ms).await.map_err(StepError::Shim)?;
+    shim(job)?.kill(name, job.attempt, signal, grace_ms).await?;
     Ok(StepOutput::Nothing)
 }
 
@@ -259,7 +259,7 @@ pub(super) async fn resize(job: &Job, runs: &[(String, u32)]) -> Result<StepOutp
         applied.push((name.clone(), *attempt, resources));
     }
     let pod = Resources::of_pod(job.pod.spec());
-    shim(job)?.resize(Resize { pod: Some(pod.parent_limits()), containers }).await.map_err(StepError::Shim)?;
+    shim(job)?.resize(Resize { pod: Some(pod.parent_limits()), containers }).await?;
     Ok(StepOutput::Resized { pod, runs: applied })
 }
 

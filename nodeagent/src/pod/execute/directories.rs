@@ -5,13 +5,12 @@
 
 use super::{Job, StepError, set_mode};
 use crate::pod::failpoints::failpoint;
-use crate::pod::shim::remove_cgroups;
 use crate::pod::{mirrors, record};
 use crate::volumes::removal::{remove_pod_data, remove_tree};
 use minipod_fs::file_error;
 
 pub(super) fn create_pod_dirs(job: &Job) -> Result<(), StepError> {
-    let paths = job.host.paths.pod(&job.uid);
+    let paths = job.paths();
     // This step runs only if the pod has no run directory, so the pod has not run since the last boot. If there are
     // root file systems, they belong to runs before the boot. The API server may not know of these runs, so the next
     // run can get the number of an old one. The new run must not start with the files of that old run.
@@ -35,10 +34,10 @@ pub(super) fn create_pod_dirs(job: &Job) -> Result<(), StepError> {
 
 /// Does the part of [`remove_data`] that other pods wait for. The data directory stays, so that the step is repeated.
 pub(super) fn free_resources(job: &Job) -> Result<(), StepError> {
-    remove_cgroups(&job.host.launch(&job.uid)).map_err(StepError::Shim)?;
+    job.host.supervisors.remove_cgroups(&job.uid)?;
     job.host.devices.release(&job.uid, None);
     let _lock = mirrors::remove(&job.host, &job.uid)?;
-    let paths = job.host.paths.pod(&job.uid);
+    let paths = job.paths();
     for dir in crate::volumes::empty_dirs(&job.pod, &paths).into_values().chain([paths.roots()]) {
         remove_tree(&dir)?;
     }
@@ -46,12 +45,12 @@ pub(super) fn free_resources(job: &Job) -> Result<(), StepError> {
 }
 
 pub(super) fn remove_data(job: &Job) -> Result<(), StepError> {
-    remove_cgroups(&job.host.launch(&job.uid)).map_err(StepError::Shim)?;
+    job.host.supervisors.remove_cgroups(&job.uid)?;
     job.host.devices.release(&job.uid, None);
     failpoint("remove-pod-data:before-files");
     let _lock = mirrors::remove(&job.host, &job.uid)?;
-    remove_pod_data(&job.host.paths.pod(&job.uid))?;
-    crate::volumes::account::remove(&job.host.paths.pod(&job.uid))?;
+    remove_pod_data(&job.paths())?;
+    crate::volumes::account::remove(&job.paths())?;
     // No process, mount or file uses the pod's user ids any more.
     Ok(job.host.security.release_users(&job.uid)?)
 }
@@ -64,5 +63,5 @@ pub(super) fn remove_all(job: &Job) -> Result<(), StepError> {
     job.host.kubelet_dirs.prune_log_links(Some(&logs));
     failpoint("remove-pod-dir:before-run");
     // The run directory is removed last. As long as it exists, a restarted agent finds the pod and continues.
-    Ok(remove_tree(&job.host.paths.pod(&job.uid).run)?)
+    Ok(remove_tree(&job.paths().run)?)
 }

@@ -31,7 +31,7 @@ pub enum StepError {
     NoHandler(String),
     /// The supervisor refused a request, or could not be reached.
     #[error(transparent)]
-    Shim(ShimError),
+    Shim(#[from] ShimError),
     /// The container's process did not start because of the container's own spec, image or program.
     #[error("start container {container}: {source}")]
     NotStarted {

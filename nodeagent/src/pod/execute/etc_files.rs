@@ -3,10 +3,10 @@
 use std::net::IpAddr;
 
 use minipod_nodeagent_dns::CLUSTER_DOMAIN;
+use minipod_proto::Resource;
 
 use super::sandbox::hostnames;
 use super::{Job, StepError, set_mode};
-use crate::manifest::key_of;
 use crate::net::files;
 use minipod_fs::file_error;
 
@@ -26,10 +26,10 @@ pub(super) fn write(job: &Job) -> Result<(), StepError> {
     let hosts = if spec.host_network {
         files::etc_hosts_of_node(&std::fs::read_to_string("/etc/hosts").unwrap_or_default(), &aliases)
     } else {
-        let ip = job.pod_ip.parse().map_err(|_| StepError::NodeNetwork("the pod has no address".to_owned()))?;
+        let ip = job.record.pod_ip.parse().map_err(|_| StepError::NodeNetwork("the pod has no address".to_owned()))?;
         files::etc_hosts(ip, &names, &aliases)
     };
-    let etc = job.host.paths.pod(&job.uid).etc();
+    let etc = job.paths().etc();
     let files = [("hosts", hosts), ("hostname", format!("{}\n", names.uts)), ("resolv.conf", resolv_conf(job))];
     for (name, content) in files {
         // Writes to the existing file and does not replace it. Running containers have the existing file mounted and
@@ -44,7 +44,6 @@ pub(super) fn write(job: &Job) -> Result<(), StepError> {
 /// The content of the pod's resolv.conf. Reports problems with the DNS settings as events of the pod.
 fn resolv_conf(job: &Job) -> String {
     let spec = job.pod.spec();
-    let (namespace, _) = key_of(&job.pod);
     let dns = spec.dns_config.clone().unwrap_or_default();
     let options: Vec<(String, Option<String>)> =
         dns.options.iter().map(|option| (option.name.clone(), option.value.clone())).collect();
@@ -60,7 +59,7 @@ fn resolv_conf(job: &Job) -> String {
         upstream_file: &std::fs::read_to_string(UPSTREAM_RESOLV_CONF).unwrap_or_default(),
         cluster_dns: job.host.services.nameserver().map(IpAddr::V4).as_slice(),
         cluster_domain: CLUSTER_DOMAIN,
-        namespace: &namespace,
+        namespace: job.pod.namespace(),
         nameservers: &dns.nameservers,
         searches: &dns.searches,
         options: &options,

@@ -10,7 +10,6 @@ use minipod_proto::Resource;
 use minipod_proto::v1::{Container, PodVolumeName, Volume};
 
 use super::{Job, StepError, blocking, container, unless_given_up};
-use crate::manifest::key_of;
 use crate::report::chain;
 use crate::volumes::claims::replace_link;
 use crate::volumes::{VolumeError, external, fs_group};
@@ -35,7 +34,7 @@ pub(super) async fn mount(job: &Job, volumes: &[&Volume]) -> Result<Vec<String>,
 /// volume. And if somebody else has unmounted one, the container must not get the empty mount point.
 pub(super) async fn mount_missing(job: &Job, name: &str) -> Result<(), StepError> {
     for volume in job.pod.spec().volumes.iter().filter(|volume| is_external(job, volume)) {
-        let is_linked = job.host.paths.pod(&job.uid).volume(&volume.name).is_symlink();
+        let is_linked = job.paths().volume(&volume.name).is_symlink();
         if !is_linked && uses(&*container(job, name)?, volume) {
             Box::pin(mount_with_warning(job, volume.name.clone())).await?;
         }
@@ -63,7 +62,7 @@ async fn mount_with_warning(job: &Job, volume: String) -> Result<(), StepError> 
 async fn mount_one(job: &Job, volume: String) -> Result<(), StepError> {
     let kubelet_dirs = job.host.kubelet_dirs.clone();
     blocking(move || Ok(kubelet_dirs.prepare()?)).await?;
-    let (namespace, pod) = key_of(&job.pod);
+    let (namespace, pod) = (job.pod.namespace().to_owned(), job.pod.name().to_owned());
     let name = PodVolumeName { namespace, pod, uid: job.uid.0.clone(), volume: volume.clone() };
     let request = MountRequest { name, fs_group: fs_group(&job.pod), given_up: &job.given_up };
     let mounted = match job.host.mounter.mount(request).await {
@@ -71,7 +70,7 @@ async fn mount_one(job: &Job, volume: String) -> Result<(), StepError> {
         Err(MountError::GivenUp) => return Err(StepError::GivenUp),
         Err(source) => return Err(VolumeError::Mount { volume, source: Box::new(source) }.into()),
     };
-    let link = job.host.paths.pod(&job.uid).volume(&volume);
+    let link = job.paths().volume(&volume);
     let stop = Arc::new(AtomicBool::new(false));
     let work = tokio::task::spawn_blocking({
         let job = job.clone();

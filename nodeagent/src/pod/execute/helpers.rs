@@ -9,7 +9,7 @@ use minipod_proto::v1::{PinnedImage, PodHelper};
 
 use super::containers::prepare_run;
 use super::image::{ImageOrigin, obtain_image};
-use super::sandbox::{netns_of, port_mappings};
+use super::sandbox::{port_mappings, sandbox_netns};
 use super::{Job, StepError, StepOutput, blocking, container, prepare_volumes, set_mode, shim, unless_given_up};
 use crate::image::{ImageRecord, Reference};
 use crate::node::gateway::check_host_port;
@@ -92,7 +92,7 @@ async fn obtain_pinned_image(job: &Job, helper: &PodHelper) -> Result<(ImageReco
 
 /// No run of the version is alive meanwhile, so nobody sees half a file.
 fn write_files(job: &Job, helper: &PodHelper) -> Result<(), StepError> {
-    let dir = job.host.paths.pod(&job.uid).helper_files(&helper.run_name);
+    let dir = job.paths().helper_files(&helper.run_name);
     for (index, content) in helper.files.values().enumerate() {
         let file = dir.join(index.to_string());
         std::fs::create_dir_all(&dir)
@@ -124,8 +124,7 @@ pub(super) async fn prepare_network(job: &Job, helper: &PodHelper) -> Result<(),
     }
     let mut netns = None;
     if helper.overlaps && spec.helper_from(&helper.source, Role::Predecessor).is_some() {
-        let pause = shim(job)?.state().await.map_err(StepError::Shim)?.pause_pid.ok_or(StepError::NoSandbox)?;
-        netns = Some(netns_of(pause)?);
+        netns = Some(sandbox_netns(job).await?);
     }
     let (job, name) = (job.clone(), helper.run_name.clone());
     let work = move || {
@@ -156,7 +155,7 @@ pub(super) async fn remove(job: Job, name: String) -> Result<StepOutput, StepErr
         Err(error) => return Err(StepError::Shim(error)),
     }
     blocking(move || {
-        let (spec, paths) = (job.pod.spec(), job.host.paths.pod(&job.uid));
+        let (spec, paths) = (job.pod.spec(), job.paths());
         let facts = job.record.containers.get(&name).and_then(|it| it.helper.clone()).unwrap_or_default();
         let volumes = facts.volumes.iter().filter(|volume| spec.volumes.iter().all(|it| it.name != **volume));
         let is_needed =

@@ -12,7 +12,7 @@ pub(super) async fn run_hook(mut job: Job, name: &str, attempt: u32, pre_stop: b
     let handler =
         lifecycle.and_then(|lifecycle| if pre_stop { &lifecycle.pre_stop } else { &lifecycle.post_start }.as_ref());
     let Some(handler) = handler.cloned() else { return Ok(StepOutput::Hooked(Ok(()))) };
-    let address = if job.pod.spec().host_network { job.host.node.ip().to_string() } else { job.pod_ip.clone() };
+    let address = if job.pod.spec().host_network { job.host.node.ip().to_string() } else { job.record.pod_ip.clone() };
     let target = Target { shim: job.shim.clone(), attempt, address, container };
     let has_run_ended =
         |state: &PodState| !state.runs.get(name).is_some_and(|run| run.attempt == attempt && run.running);

@@ -29,7 +29,7 @@ pub(super) async fn wait(job: &Job, name: &str, attempt: u32) -> Result<StepOutp
         }
         return Ok(StepOutput::Listens);
     }
-    let of_pod = Cgroups::detect()?.pod(&job.host.launch(&job.uid).cgroup_root, &job.uid.0);
+    let of_pod = Cgroups::detect()?.pod(job.host.cgroup_root(), &job.uid.0);
     for pause_ms in PAUSES_MS {
         tokio::time::sleep(Duration::from_millis(pause_ms)).await;
         let (group, ports) = (of_pod.child(&format!("{name}.{attempt}")), ports.clone());

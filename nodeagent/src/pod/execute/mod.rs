@@ -30,12 +30,13 @@ use crate::manifest::helpers::volumes_of;
 use crate::manifest::resources::Resources;
 use crate::manifest::{Uid, any_container};
 use crate::net::PodNetwork;
+use crate::paths::PodPaths;
 use crate::pod::failpoints::{after, before, failpoint, name};
 use crate::pod::host::PodHost;
 use crate::pod::mirrors;
 use crate::pod::plan::model::Step;
 use crate::pod::record::{ProcessSettings, Record};
-use crate::pod::shim::{self, Shim, ShimEvent};
+use crate::pod::shim::{Shim, ShimEvent};
 use crate::pod::state::PodState;
 use crate::volumes;
 use containers::{kill_container, make_run_dirs, resize, start_container};
@@ -61,8 +62,6 @@ pub struct Job {
     pub pod: Arc<Pod>,
     /// The connection to the pod's supervisor, if there is one.
     pub shim: Option<Shim>,
-    /// The pod's IP address. Empty until the pod has one.
-    pub pod_ip: String,
     /// The image that was prepared for the step's container.
     pub image: Option<ImageRecord>,
     /// The number of the container's newest run.
@@ -123,6 +122,11 @@ pub enum StepOutput {
 }
 
 impl Job {
+    /// The pod's directories.
+    fn paths(&self) -> PodPaths {
+        self.host.paths.pod(&self.uid)
+    }
+
     /// Records a normal event of a container, or of the pod if `container` is empty.
     fn add_event(&self, container: &str, reason: &str, message: String) {
         let event = container_event(&self.pod, &self.uid, container, Severity::Normal, (reason, message));
@@ -170,8 +174,11 @@ pub async fn perform(job: Job, step: &Step) -> Result<StepOutput, StepError> {
 async fn perform_now(job: Job, step: &Step, devices: Option<Box<Edits>>) -> Result<StepOutput, StepError> {
     match step {
         Step::EnsurePodDir => blocking(move || create_pod_dirs(&job)).await,
-        Step::SpawnShim => spawn_shim(&job).await,
-        Step::CleanUpShim => clean_up_shim(job).await,
+        Step::SpawnShim => {
+            let (shim, events) = Shim::spawn(&job.host.supervisors, &job.uid, &job.paths().run).await?;
+            Ok(StepOutput::Shim(shim, events))
+        }
+        Step::CleanUpShim => blocking(move || Ok(job.host.supervisors.clean_up(&job.uid, &job.paths().run)?)).await,
         Step::PrepareVolumes => Box::pin(prepare_volumes(job, "")).await.map(StepOutput::Volumes),
         Step::CreateSandbox { attempt } => create_sandbox(&job, *attempt).await,
         Step::AttachNetwork { .. } => attach_network(&job).await,
@@ -262,7 +269,7 @@ async fn prepare_volumes(job: Job, owner: &str) -> Result<BTreeMap<String, Strin
             external: &external,
             users: host.security.hold_users(&job.pod, &job.uid)?,
         };
-        let paths = host.paths.pod(&job.uid);
+        let paths = job.paths();
         match job.pod.spec().helper_run_as(&owner) {
             None => volumes::prepare(&job.pod, &paths, &inputs),
             helper => volumes::prepare_each(&job.pod, volumes_of(job.pod.spec(), helper), &paths, &inputs),
@@ -276,24 +283,12 @@ async fn prepare_volumes(job: Job, owner: &str) -> Result<BTreeMap<String, Strin
 async fn fetch_tokens(job: &Job) -> Result<(), StepError> {
     match job.host.tokens.fetch(&job.pod, &job.uid).await {
         Err(error) if error.allows_start() => {
-            job.add_event(
-                "",
-                "TokenDelayed",
-                "The API server cannot make tokens yet: the pod gets its own later".into(),
-            );
+            let message = "The API server cannot make tokens yet: the pod gets its own later".to_owned();
+            job.add_event("", "TokenDelayed", message);
             Ok(())
         }
         result => Ok(result?),
     }
-}
-
-async fn spawn_shim(job: &Job) -> Result<StepOutput, StepError> {
-    let (shim, events) = Shim::spawn(&job.host.launch(&job.uid)).await.map_err(StepError::Shim)?;
-    Ok(StepOutput::Shim(shim, events))
-}
-
-async fn clean_up_shim(job: Job) -> Result<StepOutput, StepError> {
-    blocking(move || shim::clean_up(&job.host.launch(&job.uid)).map_err(StepError::Shim)).await
 }
 
 fn set_mode(path: &Path, mode: u32) -> Result<(), FileError> {

@@ -7,12 +7,12 @@ use std::path::Path;
 use std::sync::Arc;
 
 use minipod_podshim::protocol::{Refused, SandboxStarted};
+use minipod_proto::Resource;
 use minipod_proto::runtime;
 use minipod_proto::v1::{ContainerPort, Pod};
 
 use super::{Job, StepError, StepOutput, blocking, shim, threads};
 use crate::devices::nvidia;
-use crate::manifest::key_of;
 use crate::net::files::{HostnameInput, Hostnames};
 use crate::net::{Netns, PodNetwork, PortMapping, Protocol, files};
 use crate::node::gateway::check_host_port;
@@ -70,16 +70,23 @@ pub(super) fn blame_limit(job: &Job, error: ShimError) -> ShimError {
 }
 
 pub(super) fn shared_memory(job: &Job) -> spec::SharedMemory {
-    let mounted = is_mount_point(&job.host.paths.pod(&job.uid).shm());
+    let mounted = is_mount_point(&job.paths().shm());
     spec::SharedMemory::of(job.pod.spec(), mounted.unwrap_or(false))
 }
 
 pub(super) async fn attach_network(job: &Job) -> Result<StepOutput, StepError> {
-    let pause = shim(job)?.state().await.map_err(StepError::Shim)?.pause_pid.ok_or(StepError::NoSandbox)?;
-    attach_network_to(job, Arc::new(netns_of(pause)?)).await.map(StepOutput::Network)
+    attach_network_to(job, Arc::new(sandbox_netns(job).await?)).await.map(StepOutput::Network)
 }
 
-pub(super) fn netns_of(pause: u32) -> Result<Netns, StepError> {
+/// Opens the network namespace of the sandbox that runs now.
+pub(super) async fn sandbox_netns(job: &Job) -> Result<Netns, StepError> {
+    match shim(job)?.state().await?.pause_pid {
+        0 => Err(StepError::NoSandbox),
+        pause => netns_of(pause),
+    }
+}
+
+fn netns_of(pause: u32) -> Result<Netns, StepError> {
     let path = format!("/proc/{pause}/ns/net");
     Ok(Netns::of_pid(pause).map_err(file_error("open network namespace", Path::new(&path)))?)
 }
@@ -122,15 +129,14 @@ pub(super) fn port_mappings(pod: &Pod) -> Result<Vec<PortMapping>, String> {
 
 /// The pod's host names.
 pub(super) fn hostnames(job: &Job) -> Result<Hostnames, StepError> {
-    let (namespace, pod_name) = key_of(&job.pod);
     let spec = job.pod.spec();
     if !spec.hostname_override.is_empty() {
         let name = &spec.hostname_override;
         return Ok(Hostnames { hostname: name.clone(), domain: String::new(), uts: name.clone() });
     }
     files::hostnames(&HostnameInput {
-        pod_name: &pod_name,
-        namespace: &namespace,
+        pod_name: job.pod.name(),
+        namespace: job.pod.namespace(),
         hostname: &spec.hostname,
         subdomain: &spec.subdomain,
         set_hostname_as_fqdn: spec.set_hostname_as_fqdn.unwrap_or(false),
@@ -141,7 +147,7 @@ pub(super) fn hostnames(job: &Job) -> Result<Hostnames, StepError> {
 }
 
 pub(super) async fn stop_sandbox(job: &Job) -> Result<StepOutput, StepError> {
-    shim(job)?.stop().await.map_err(StepError::Shim)?;
+    shim(job)?.stop().await?;
     Ok(StepOutput::Nothing)
 }
 

@@ -117,7 +117,7 @@ async fn a_supervisor_is_asked_only_for_what_its_age_can_do() {
         let supervisor = FakeSupervisor::begin(feature_level);
         let (shim, state, _events) =
             Shim::connect(supervisor.dir.path().join(protocol::files::SOCKET)).await.expect("it answers");
-        assert_eq!(state.sandbox, SandboxState::None);
+        assert_eq!(sandbox_state(&state), SandboxState::None);
         assert_eq!(shim.knows_apparmor(), feature_level >= 7);
         for (feature, since) in SINCE {
             supervisor.requests.lock().expect("lock").clear();

@@ -13,7 +13,7 @@ use tokio::net::UnixStream;
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio::time::{Instant, sleep_until};
 
-use super::{Call, ShimError, ShimEvent, event_of};
+use super::{Call, ShimError, ShimEvent};
 
 /// How long the agent delays an acknowledgement.
 const ACK_DELAY: Duration = Duration::from_millis(100);
@@ -113,7 +113,7 @@ impl Task {
     /// Passes an answer to the caller that waits for it. If the response is an event instead, returns the event.
     fn dispatch(&mut self, response: Response) -> Option<ShimEvent> {
         match response.kind? {
-            ResponseKind::Event(event) => event_of(event),
+            ResponseKind::Event(event) => Some(event),
             reply => {
                 // An error means that the caller no longer waits.
                 let _ = self.waiting.remove(&response.id)?.send(reply);

@@ -4,8 +4,7 @@
 use std::path::Path;
 
 use minipod_podshim::protocol::{
-    self, Empty, ExecInput as WireInput, Input, MAX_DATA_BYTES, Output, Request, RequestKind, ResponseKind, Window,
-    put_frame,
+    self, ExecInput, Input, MAX_DATA_BYTES, Output, Request, RequestKind, ResponseKind, Window, put_frame,
 };
 use tokio::io::AsyncWriteExt;
 use tokio::net::UnixStream;
@@ -42,19 +41,6 @@ pub enum ExecOutput {
     Exited(i32),
 }
 
-/// Input for a process, or another request that concerns the process.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub enum ExecInput {
-    /// Bytes for its stdin.
-    Stdin(Vec<u8>),
-    /// The end of stdin.
-    StdinClosed,
-    /// Kill the process.
-    Kill,
-    /// The new size of the terminal.
-    Resize(Window),
-}
-
 /// A process in a container. If exec has started the process, dropping this kills it.
 #[derive(Debug)]
 pub struct ExecProcess {
@@ -62,7 +48,7 @@ pub struct ExecProcess {
     /// Dropping this sender stops the task that writes input, even while that task waits because the process does not
     /// read.
     _reader: oneshot::Sender<()>,
-    inputs: mpsc::Sender<ExecInput>,
+    inputs: mpsc::Sender<Input>,
 }
 
 impl ExecProcess {
@@ -88,15 +74,9 @@ impl ExecProcess {
         }
     }
 
-    /// Sends input. Waits while the process does not read. A task that also reads the output must not wait here, and
-    /// reserves room in [`Self::inputs`] instead.
-    pub async fn send(&mut self, input: ExecInput) {
-        let _ = self.inputs.send(input).await;
-    }
-
-    /// The queue for the input. It closes when the process takes no more.
+    /// The queue for the input. It is full while the process does not read, and closes when the process takes no more.
     #[must_use]
-    pub fn inputs(&self) -> mpsc::Sender<ExecInput> {
+    pub fn inputs(&self) -> mpsc::Sender<Input> {
         self.inputs.clone()
     }
 
@@ -123,21 +103,19 @@ impl ExecProcess {
 /// reading half is dropped.
 async fn write_inputs(
     mut writer: OwnedWriteHalf,
-    mut inputs: mpsc::Receiver<ExecInput>,
+    mut inputs: mpsc::Receiver<Input>,
     mut reader_gone: oneshot::Receiver<()>,
 ) {
     while let Some(input) = inputs.recv().await {
         let mut bytes = Vec::new();
         let mut put = |input| {
-            let request = RequestKind::ExecInput(WireInput { input: Some(input) });
+            let request = RequestKind::ExecInput(ExecInput { input: Some(input) });
             // This cannot fail: the pieces are much smaller than the largest frame.
             let _ = put_frame(&Request { id: 1, kind: Some(request) }, &mut bytes);
         };
         match input {
-            ExecInput::Stdin(data) => data.chunks(MAX_DATA_BYTES).for_each(|piece| put(Input::Stdin(piece.to_vec()))),
-            ExecInput::StdinClosed => put(Input::StdinClosed(Empty {})),
-            ExecInput::Resize(window) => put(Input::Resize(window)),
-            ExecInput::Kill => put(Input::Signal(libc::SIGKILL)),
+            Input::Stdin(data) => data.chunks(MAX_DATA_BYTES).for_each(|piece| put(Input::Stdin(piece.to_vec()))),
+            other => put(other),
         }
         tokio::select! {
             // Not cancel safe. That does not matter here, because the function returns if the other branch completes

@@ -20,29 +20,28 @@ mod spare;
 mod spawn;
 mod supervisors;
 
-use std::fmt;
 use std::path::{Path, PathBuf};
-use std::sync::atomic::{AtomicU32, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicU32, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
 use minipod_component_base::lock;
 use minipod_podshim::cleanup::{self, Presence};
-use minipod_podshim::program::Program;
-use minipod_podshim::protocol::{self, ContainerSpec, Empty, Kill, RequestKind, ResponseKind, SandboxSpec};
+use minipod_podshim::protocol::{
+    self, ContainerSpec, Empty, EventKind, Kill, RequestKind, ResponseKind, SandboxSpec, State,
+};
 use tokio::net::UnixStream;
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio::time::timeout;
 
+use crate::manifest::Uid;
 use crate::net::Netns;
 use crate::paths::PodPaths;
 
-use messages::{end_of, event_of, state_of};
-
 pub use error::ShimError;
-pub use exec::{ExecInput, ExecOutput, ExecProcess, ExecStreams};
-pub use messages::{Process, ShimEvent, ShimEventKind, ShimState};
-pub use spare::Spare;
+pub use exec::{ExecOutput, ExecProcess, ExecStreams};
+pub use messages::{ended_of, sandbox_state};
+pub use minipod_podshim::protocol::Event as ShimEvent;
 pub use supervisors::Supervisors;
 
 /// Maximum number of requests that wait for the connection. Only a few steps of a pod run at the same time.
@@ -55,30 +54,13 @@ const ANSWER_TIMEOUT: Duration = Duration::from_secs(30);
 /// How long the supervisor may take to end a pod. Processes can hang in the kernel, and disks can be slow.
 const STOP_TIMEOUT: Duration = Duration::from_secs(120);
 
-/// The data that is needed to start a pod's supervisor.
-#[derive(Debug, Clone)]
-pub struct Launch {
-    /// The supervisor's binary.
-    pub podshim: Arc<Program>,
-    /// The infra container's binary.
-    pub pause: PathBuf,
-    /// The pod's run directory. It must exist.
-    pub dir: PathBuf,
-    /// The pod's uid.
-    pub uid: String,
-    /// Name of the cgroup that holds all pods.
-    pub cgroup_root: String,
-    /// Holds the spare supervisor, if there is one.
-    pub spare: Arc<Spare>,
-}
-
 /// A connection to a running supervisor. Clones share the connection. The connection ends when the last clone is
 /// dropped.
-#[derive(Clone)]
+#[derive(Debug, Clone)]
 pub struct Shim(Arc<Inner>);
 
+#[derive(Debug)]
 struct Inner {
-    id: u64,
     launch_socket: PathBuf,
     /// The channel for requests to the task that owns the connection. The items are boxed to save memory: each pod has
     /// such a channel, and a new channel already allocates memory for 32 items.
@@ -97,9 +79,10 @@ struct Call {
     answer: oneshot::Sender<ResponseKind>,
 }
 
-impl fmt::Debug for Shim {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Shim").field("id", &self.0.id).finish_non_exhaustive()
+/// Two handles are equal if they share one connection.
+impl PartialEq for Shim {
+    fn eq(&self, other: &Self) -> bool {
+        Arc::ptr_eq(&self.0, &other.0)
     }
 }
 
@@ -131,7 +114,7 @@ const DEVICES_SINCE: u32 = 10;
 pub enum FoundShim {
     /// The supervisor runs. The channel delivers its events, beginning with the first one that the agent has not
     /// acknowledged.
-    Live(Shim, ShimState, mpsc::Receiver<Box<ShimEvent>>),
+    Live(Shim, State, mpsc::Receiver<Box<ShimEvent>>),
     /// The supervisor died, and may have left processes or files.
     Dead,
     /// There was no supervisor, or it has ended properly.
@@ -139,17 +122,22 @@ pub enum FoundShim {
 }
 
 impl Shim {
-    /// Starts a supervisor and connects to it. If one already runs, this only connects.
+    /// Starts a supervisor and connects to it. If one already runs, this only connects. `dir` is the pod's run
+    /// directory, which must exist.
     ///
     /// # Errors
     /// When the supervisor cannot be started or does not answer.
-    pub async fn spawn(launch: &Launch) -> Result<(Self, mpsc::Receiver<Box<ShimEvent>>), ShimError> {
-        let log_offset = spawn::error_log(launch).len();
-        let network = spawn::ensure(launch).await?;
+    pub async fn spawn(
+        supervisors: &Supervisors,
+        uid: &Uid,
+        dir: &Path,
+    ) -> Result<(Self, mpsc::Receiver<Box<ShimEvent>>), ShimError> {
+        let log_offset = spawn::error_log(dir).len();
+        let network = spawn::ensure(supervisors, uid, dir).await?;
         crate::pod::failpoints::failpoint("spawn-shim:before-connect");
-        let (shim, _, events) = match Self::connect(launch.dir.join(protocol::files::SOCKET)).await {
+        let (shim, _, events) = match Self::connect(dir.join(protocol::files::SOCKET)).await {
             Ok(connected) => connected,
-            Err(error) => return Err(spawn::reason_of_end(launch, log_offset, error).await),
+            Err(error) => return Err(spawn::reason_of_end(dir, log_offset, error).await),
         };
         *lock(&shim.0.network) = network;
         Ok((shim, events))
@@ -178,16 +166,13 @@ impl Shim {
         }
     }
 
-    async fn connect(socket: PathBuf) -> Result<(Self, ShimState, mpsc::Receiver<Box<ShimEvent>>), ShimError> {
+    async fn connect(socket: PathBuf) -> Result<(Self, State, mpsc::Receiver<Box<ShimEvent>>), ShimError> {
         let stream = UnixStream::connect(&socket).await.map_err(|error| ShimError::Gone(error.to_string()))?;
         let (calls, queue) = mpsc::channel(CALL_QUEUE);
         let (acknowledged, acks) = watch::channel(0);
         let (sender, events) = mpsc::channel(EVENT_QUEUE);
         connection::serve(stream, queue, acks, sender);
-        static NEXT_ID: AtomicU64 = AtomicU64::new(1);
-        let id = NEXT_ID.fetch_add(1, Ordering::Relaxed);
         let shim = Self(Arc::new(Inner {
-            id,
             launch_socket: socket,
             calls,
             acknowledged,
@@ -197,7 +182,7 @@ impl Shim {
         let state = match shim.request("answer", RequestKind::Subscribe(Empty {}), ANSWER_TIMEOUT).await? {
             ResponseKind::State(state) => {
                 shim.0.feature_level.store(state.version, Ordering::Relaxed);
-                state_of(state)
+                state
             }
             _ => return Err(ShimError::Unexpected { operation: "subscribe" }),
         };
@@ -209,12 +194,6 @@ impl Shim {
     #[must_use]
     pub fn take_network(&self) -> Option<Netns> {
         lock(&self.0.network).take()
-    }
-
-    /// A number that is unique to this connection within the agent's process.
-    #[must_use]
-    pub fn id(&self) -> u64 {
-        self.0.id
     }
 
     async fn request(
@@ -252,9 +231,9 @@ impl Shim {
     ///
     /// # Errors
     /// When the supervisor does not answer.
-    pub async fn state(&self) -> Result<ShimState, ShimError> {
+    pub async fn state(&self) -> Result<State, ShimError> {
         match self.request("tell its state", RequestKind::State(Empty {}), ANSWER_TIMEOUT).await? {
-            ResponseKind::State(state) => Ok(state_of(state)),
+            ResponseKind::State(state) => Ok(state),
             _ => Err(ShimError::Unexpected { operation: "state" }),
         }
     }
@@ -369,7 +348,8 @@ impl Shim {
         let ExecStreams { stdin, terminal } = streams;
         self.require_level_if(terminal.is_some(), TERMINALS_SINCE, "terminals")?;
         let (name, argv) = (name.to_owned(), argv.to_vec());
-        self.begin_exec(protocol::Exec { name, attempt, argv, stdin, terminal, ..protocol::Exec::default() }).await
+        let exec = protocol::Exec { name, attempt, argv, stdin, terminal, ..protocol::Exec::default() };
+        self.begin_process("run the program", RequestKind::Exec(exec)).await
     }
 
     /// Runs a program for a probe. When the program ends, the supervisor kills the processes that it has left behind.
@@ -379,12 +359,13 @@ impl Shim {
     /// As for [`Self::exec`].
     pub async fn probe(&self, name: &str, attempt: u32, argv: &[String]) -> Result<ExecProcess, ShimError> {
         let (name, argv) = (name.to_owned(), argv.to_vec());
-        self.begin_exec(protocol::Exec { name, attempt, argv, is_probe: true, ..protocol::Exec::default() }).await
+        let exec = protocol::Exec { name, attempt, argv, is_probe: true, ..protocol::Exec::default() };
+        self.begin_process("run the program", RequestKind::Exec(exec)).await
     }
 
-    async fn begin_exec(&self, exec: protocol::Exec) -> Result<ExecProcess, ShimError> {
-        let began = timeout(ANSWER_TIMEOUT, ExecProcess::begin(&self.0.launch_socket, RequestKind::Exec(exec))).await;
-        began.map_err(|_| ShimError::Silent { operation: "run the program", patience: ANSWER_TIMEOUT })?
+    async fn begin_process(&self, operation: &'static str, request: RequestKind) -> Result<ExecProcess, ShimError> {
+        let began = timeout(ANSWER_TIMEOUT, ExecProcess::begin(&self.0.launch_socket, request)).await;
+        began.map_err(|_| ShimError::Silent { operation, patience: ANSWER_TIMEOUT })?
     }
 
     /// Connects to the output of a container's first process, and to its input if that is open. Dropping the result
@@ -406,9 +387,7 @@ impl Shim {
         self.require_level(ATTACH_SINCE, "attaching to containers")?;
         let ExecStreams { stdin, terminal } = streams;
         let attach = protocol::Attach { name: name.to_owned(), attempt, stdin, window: terminal, from_start };
-        let began =
-            timeout(ANSWER_TIMEOUT, ExecProcess::begin(&self.0.launch_socket, RequestKind::Attach(attach))).await;
-        began.map_err(|_| ShimError::Silent { operation: "attach to the container", patience: ANSWER_TIMEOUT })?
+        self.begin_process("attach to the container", RequestKind::Attach(attach)).await
     }
 
     /// Tells the supervisor that the agent has saved all events up to and including `sequence`. The supervisor can then
@@ -449,26 +428,10 @@ pub fn lacks_deadline(dir: &Path, wait_until: Instant) -> bool {
 /// reported yet.
 #[must_use]
 pub fn unread_events(paths: &PodPaths) -> Vec<ShimEvent> {
-    let events = cleanup::saved_events(&paths.run).into_iter().filter_map(event_of);
     let ends = cleanup::unreported_ends(&paths.run).into_iter();
-    events.chain(ends.map(|ended| ShimEvent { sequence: None, kind: end_of(ended) })).collect()
-}
-
-/// Kills the remaining processes of a pod whose supervisor died. Also removes the pod's cgroups and the supervisor's
-/// files. Blocks.
-///
-/// # Errors
-/// When something could not be removed. The caller can try again.
-pub fn clean_up(launch: &Launch) -> Result<(), ShimError> {
-    Ok(cleanup::clean_up(&launch.dir, &launch.cgroup_root, &launch.uid)?)
-}
-
-/// Removes the pod's cgroups if any are left. Blocks.
-///
-/// # Errors
-/// When a cgroup still contains a process.
-pub fn remove_cgroups(launch: &Launch) -> Result<(), ShimError> {
-    Ok(cleanup::remove_cgroups(&launch.cgroup_root, &launch.uid)?)
+    // The supervisor counts its events from 1, so the sequence number 0 acknowledges nothing.
+    let ends = ends.map(|ended| ShimEvent { sequence: 0, kind: Some(EventKind::Ended(ended)) });
+    cleanup::saved_events(&paths.run).into_iter().chain(ends).collect()
 }
 
 #[cfg(test)]

@@ -27,38 +27,21 @@ const READY_TIMEOUT: Duration = Duration::from_secs(10);
 /// path of the pod's directory, and as an argument.
 const UID_BYTES: usize = 64;
 
-/// The files that a supervisor gets for its pod.
-#[derive(Debug, Clone, Copy)]
-pub(super) struct ShimFiles<'a> {
-    /// The pod's socket, which is already listening.
-    pub listener: BorrowedFd<'a>,
-    /// The pod's lock file, which is already locked.
-    pub lock: BorrowedFd<'a>,
-    /// The file for the supervisor's error messages.
-    pub error_log: BorrowedFd<'a>,
-}
-
 /// A spare supervisor that is ready.
 #[derive(Debug)]
-struct ReadySpare {
+pub(super) struct ReadySpare {
     /// The agent's end of the socket that is the spare's stdin.
     socket: OwnedFd,
-    network: Option<Netns>,
+    /// The network namespace that is ready for the pod's first sandbox. The sandbox does not use it if the pod uses the
+    /// node's network or has its own user namespace.
+    pub network: Option<Netns>,
 }
 
 /// Holds the spare supervisor, if there is one.
 #[derive(Debug, Default)]
-pub struct Spare {
+pub(super) struct Spare {
     ready: Mutex<Option<ReadySpare>>,
     wanted: Notify,
-}
-
-/// The spare has become a pod's supervisor.
-#[derive(Debug)]
-pub(super) struct AssignedSpare {
-    /// The network namespace that is ready for the pod's first sandbox. The sandbox does not use it if the pod uses the
-    /// node's network or has its own user namespace.
-    pub network: Option<Netns>,
 }
 
 impl Spare {
@@ -67,13 +50,14 @@ impl Spare {
         self.wanted.notified().await;
     }
 
-    /// Makes the spare the supervisor of a pod. `None` if there is no spare, or if it cannot be used.
-    pub(super) fn assign(&self, arguments: &[String], files: ShimFiles<'_>) -> Option<AssignedSpare> {
+    /// Makes the spare the supervisor of a pod. `None` if there is no spare, or if it cannot be used. `files`
+    /// are the pod's listening socket, its locked lock file, and the file for the supervisor's error messages.
+    pub(super) fn assign(&self, arguments: &[String], files: [BorrowedFd<'_>; 3]) -> Option<ReadySpare> {
         let bytes = assignment::encode(arguments)?;
         self.wanted.notify_one();
         let ready = lock(&self.ready).take()?;
-        match fd_passing::send(&ready.socket, &bytes, &[files.listener, files.lock, files.error_log]) {
-            Ok(()) => Some(AssignedSpare { network: ready.network }),
+        match fd_passing::send(&ready.socket, &bytes, &files) {
+            Ok(()) => Some(ready),
             Err(errno) => {
                 tracing::warn!(%errno, "the spare supervisor has ended");
                 None

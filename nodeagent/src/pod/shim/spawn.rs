@@ -18,9 +18,10 @@ use minipod_podshim::protocol::files;
 use nix::errno::Errno;
 use nix::sys::socket::{AddressFamily, Backlog, SockFlag, SockType, UnixAddr, bind, listen, socket};
 
-use super::spare::ShimFiles;
-use super::{Launch, ShimError};
+use super::{ShimError, Supervisors};
+use crate::manifest::Uid;
 use crate::net::Netns;
+use crate::paths::path_text;
 use minipod_fs::{FileError, file_error};
 
 /// Maximum number of connections that wait until the supervisor accepts them. The agent has one connection, and each
@@ -34,8 +35,8 @@ const LAST_ERROR_PAUSE: Duration = Duration::from_millis(50);
 
 /// Starts a supervisor, unless one runs. Returns the network namespace that the supervisor has ready, if it was the
 /// spare.
-pub(super) async fn ensure(launch: &Launch) -> Result<Option<Netns>, ShimError> {
-    let path = launch.dir.join(files::LOCK);
+pub(super) async fn ensure(supervisors: &Supervisors, uid: &Uid, dir: &Path) -> Result<Option<Netns>, ShimError> {
+    let path = dir.join(files::LOCK);
     let open = OpenOptions::new().create(true).truncate(false).write(true).open(&path);
     let file = open.map_err(file_error("create", &path))?;
     // The lock ends only when the last descriptor of the open file is closed. So the supervisor's copy keeps it after
@@ -45,18 +46,17 @@ pub(super) async fn ensure(launch: &Launch) -> Result<Option<Netns>, ShimError> 
         Err(TryLockError::WouldBlock) => return Ok(None),
         Err(TryLockError::Error(source)) => return Err(file_error("lock", &path)(source).into()),
     }
-    let listener = listen_at(&launch.dir.join(files::SOCKET))?;
-    let log = launch.dir.join(ERROR_LOG);
+    let listener = listen_at(&dir.join(files::SOCKET))?;
+    let log = dir.join(ERROR_LOG);
     let error_log = OpenOptions::new().create(true).append(true).open(&log).map_err(file_error("create", &log))?;
-    let arguments = arguments_of(launch);
-    let shim_files = ShimFiles { listener: listener.as_fd(), lock: file.as_fd(), error_log: error_log.as_fd() };
-    if let Some(assigned) = launch.spare.assign(&arguments, shim_files) {
-        return Ok(assigned.network);
+    let arguments = arguments_of(supervisors, uid, dir);
+    if let Some(spare) = supervisors.spare.assign(&arguments, [listener.as_fd(), file.as_fd(), error_log.as_fd()]) {
+        return Ok(spare.network);
     }
     // Uses only options that posix_spawn supports. With other options, such as another working directory, Rust would
     // fork, and that copies the agent's page tables.
-    let child = tokio::process::Command::new(launch.podshim.executable())
-        .arg0(launch.podshim.name())
+    let child = tokio::process::Command::new(supervisors.podshim.executable())
+        .arg0(supervisors.podshim.name())
         .args(arguments)
         .env_clear()
         .stdin(Stdio::from(listener))
@@ -64,36 +64,35 @@ pub(super) async fn ensure(launch: &Launch) -> Result<Option<Netns>, ShimError> 
         .stderr(Stdio::from(error_log))
         .spawn();
     // The runtime reaps the process when it ends. Dropping the handle does not kill it.
-    child.map_err(file_error("start", launch.podshim.name()))?;
+    child.map_err(file_error("start", supervisors.podshim.name()))?;
     Ok(None)
 }
 
 /// All error messages of the pod's supervisors.
-pub(super) fn error_log(launch: &Launch) -> String {
-    let bytes = std::fs::read(launch.dir.join(ERROR_LOG)).unwrap_or_default();
+pub(super) fn error_log(dir: &Path) -> String {
+    let bytes = std::fs::read(dir.join(ERROR_LOG)).unwrap_or_default();
     String::from_utf8_lossy(&bytes).into_owned()
 }
 
 /// The reason why a new supervisor has ended: the last line of the error log, or `error` if the supervisor wrote
 /// nothing. The log before `log_offset` is from earlier supervisors.
-pub(super) async fn reason_of_end(launch: &Launch, log_offset: usize, error: ShimError) -> ShimError {
+pub(super) async fn reason_of_end(dir: &Path, log_offset: usize, error: ShimError) -> ShimError {
     if !matches!(error, ShimError::Gone(_)) {
         return error;
     }
     tokio::time::sleep(LAST_ERROR_PAUSE).await;
-    let all = error_log(launch);
+    let all = error_log(dir);
     let last_line = all.get(log_offset..).and_then(|new| new.lines().next_back());
     last_line.map_or(error, |why| ShimError::Gone(why.to_owned()))
 }
 
 /// A supervisor's command line.
-fn arguments_of(launch: &Launch) -> Vec<String> {
-    let path = |path: &Path| path.to_string_lossy().into_owned();
+fn arguments_of(supervisors: &Supervisors, uid: &Uid, dir: &Path) -> Vec<String> {
     let pairs = [
-        ("--dir", path(&launch.dir)),
-        ("--uid", launch.uid.clone()),
-        ("--cgroup-root", launch.cgroup_root.clone()),
-        ("--pause", path(&launch.pause)),
+        ("--dir", path_text(dir)),
+        ("--uid", uid.0.clone()),
+        ("--cgroup-root", supervisors.cgroup_root.clone()),
+        ("--pause", path_text(&supervisors.pause)),
     ];
     pairs.into_iter().flat_map(|(flag, value)| [flag.to_owned(), value]).collect()
 }
@@ -111,7 +110,6 @@ fn listen_at(path: &Path) -> Result<OwnedFd, FileError> {
 
 #[cfg(test)]
 mod tests {
-    use std::sync::Arc;
 
     use minipod_podshim::program::Program;
 
@@ -122,16 +120,10 @@ mod tests {
     async fn a_supervisor_that_cannot_begin_says_why() {
         let dir = tempfile::tempdir().expect("a directory");
         std::fs::write(dir.path().join(ERROR_LOG), "that of one before\n").expect("write");
-        let launch = Launch {
-            // A shell does not know these options. It writes an error message and ends.
-            podshim: Arc::new(Program::plain("/bin/sh".into())),
-            pause: "/bin/pause".into(),
-            dir: dir.path().to_owned(),
-            uid: "u".to_owned(),
-            cgroup_root: "minipod".to_owned(),
-            spare: Arc::default(),
-        };
-        let error = Shim::spawn(&launch).await.expect_err("it has ended").to_string();
+        // A shell does not know these options. It writes an error message and ends.
+        let supervisors = Supervisors::new(Program::plain("/bin/sh".into()), "/bin/pause".into(), "minipod".to_owned());
+        let spawned = Shim::spawn(&supervisors, &Uid("u".to_owned()), dir.path()).await;
+        let error = spawned.expect_err("it has ended").to_string();
         assert!(error.starts_with("the pod's supervisor is gone: ") && error.contains("option"), "{error}");
     }
 }

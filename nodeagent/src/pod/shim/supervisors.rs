@@ -2,12 +2,13 @@
 //! supervisor is started in advance, for the next pod.
 
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
 use std::time::Duration;
 
+use minipod_podshim::cleanup;
 use minipod_podshim::program::Program;
 
-use super::{Launch, Spare};
+use super::ShimError;
+use super::spare::Spare;
 use crate::manifest::Uid;
 use crate::pod::step_permits::StepPermits;
 
@@ -17,10 +18,10 @@ const SPARE_DELAY: Duration = Duration::from_millis(100);
 /// The data that the supervisors of all pods have in common, and the spare supervisor.
 #[derive(Debug)]
 pub struct Supervisors {
-    podshim: Arc<Program>,
-    pause: PathBuf,
-    cgroup_root: String,
-    spare: Arc<Spare>,
+    pub(super) podshim: Program,
+    pub(super) pause: PathBuf,
+    pub(in crate::pod) cgroup_root: String,
+    pub(super) spare: Spare,
 }
 
 impl Supervisors {
@@ -28,20 +29,24 @@ impl Supervisors {
     /// pod's namespaces. `cgroup_root` is the name of the cgroup that contains all pods.
     #[must_use]
     pub fn new(podshim: Program, pause: PathBuf, cgroup_root: String) -> Self {
-        Self { podshim: Arc::new(podshim), pause, cgroup_root, spare: Arc::default() }
+        Self { podshim, pause, cgroup_root, spare: Spare::default() }
     }
 
-    /// The data that the start of a pod's supervisor needs. `dir` is the pod's run directory.
-    #[must_use]
-    pub fn launch(&self, uid: &Uid, dir: PathBuf) -> Launch {
-        Launch {
-            podshim: self.podshim.clone(),
-            pause: self.pause.clone(),
-            dir,
-            uid: uid.0.clone(),
-            cgroup_root: self.cgroup_root.clone(),
-            spare: self.spare.clone(),
-        }
+    /// Kills the remaining processes of a pod whose supervisor died. Also removes the pod's cgroups, and the
+    /// supervisor's files in the pod's run directory `dir`. Blocks.
+    ///
+    /// # Errors
+    /// When something could not be removed. The caller can try again.
+    pub fn clean_up(&self, uid: &Uid, dir: &Path) -> Result<(), ShimError> {
+        Ok(cleanup::clean_up(dir, &self.cgroup_root, &uid.0)?)
+    }
+
+    /// Removes the pod's cgroups if any are left. Blocks.
+    ///
+    /// # Errors
+    /// When a cgroup still contains a process.
+    pub fn remove_cgroups(&self, uid: &Uid) -> Result<(), ShimError> {
+        Ok(cleanup::remove_cgroups(&self.cgroup_root, &uid.0)?)
     }
 
     /// Keeps a spare supervisor ready, so that the next pod starts faster. `pods` is the directory with the run

@@ -52,7 +52,7 @@ impl Worker {
             let began = Instant::now();
             for Listener { containers, ports } in listeners {
                 let Ok(cgroups) = Cgroups::detect() else { return };
-                let of_pod = cgroups.pod(&host.launch(&uid).cgroup_root, &uid.0);
+                let of_pod = cgroups.pod(host.cgroup_root(), &uid.0);
                 let limit = if ports.is_empty() { UNDECLARED_WAIT } else { DECLARED_WAIT };
                 while began.elapsed() < limit {
                     let groups: Vec<_> = containers.iter().map(|name| of_pod.child(name)).collect();

@@ -42,7 +42,7 @@ use crate::pod::plan::view::{PodView, StateView};
 use crate::pod::plan::{DEADLINE_EXCEEDED, Plan, plan, sandbox_restart, shutdown};
 use crate::pod::pods::Desired;
 use crate::pod::record::{self, Record};
-use crate::pod::shim::{Shim, ShimEvent};
+use crate::pod::shim::ShimEvent;
 use crate::pod::spec_view::{granted, pod_spec_view};
 use crate::pod::stages::Stages;
 use crate::pod::state::{LatestRun, PodState};
@@ -107,10 +107,8 @@ enum Event {
     Step(Step, Result<StepOutput, StepError>),
     Shim(Option<Box<ShimEvent>>),
     Probe(ProbeResult),
-    StartInputs,
-    Lease,
-    Sleep,
-    Time,
+    /// Time has passed, or an input has changed that the worker reads in each round.
+    PlanAgain,
     AgentEnds,
 }
 
@@ -200,7 +198,7 @@ impl Worker {
                 && state.runs == runs
                 && state.images == images
                 && Arc::ptr_eq(&state.pod, &self.pod)
-                && state.shim.as_ref().map(Shim::id) == shim.as_ref().map(Shim::id);
+                && state.shim == *shim;
             if !same {
                 let (pod, stages) = (self.pod.clone(), self.record.stages.clone());
                 *state = PodState { pod, shim: shim.clone(), runs, is_known: true, is_stopped, images, stages };
@@ -342,10 +340,10 @@ impl Worker {
             },
             Some(Ok(result)) = self.probes.tasks.join_next() => Event::Probe(result),
             event = self.supervisor.next_event() => Event::Shim(event),
-            Ok(()) = self.start_inputs.changed(), if waits_for_inputs => Event::StartInputs,
-            Some(()) = self.lease.renewed() => Event::Lease,
-            Some(()) = self.sleep.changed() => Event::Sleep,
-            () = sleep => Event::Time,
+            Ok(()) = self.start_inputs.changed(), if waits_for_inputs => Event::PlanAgain,
+            Some(()) = self.lease.renewed() => Event::PlanAgain,
+            Some(()) = self.sleep.changed() => Event::PlanAgain,
+            () = sleep => Event::PlanAgain,
         }
     }
 
@@ -359,7 +357,7 @@ impl Worker {
             Event::Shim(None) => self.handle_lost_connection().await,
             Event::Probe(result) => self.handle_probe_result(&result),
             // The next round of `Self::work` checks what has changed.
-            Event::StartInputs | Event::Lease | Event::Sleep | Event::Time => {}
+            Event::PlanAgain => {}
         }
         true
     }

@@ -7,6 +7,7 @@
 use std::collections::BTreeSet;
 use std::time::Instant;
 
+use minipod_proto::Resource;
 use minipod_proto::conditions::is_for_node;
 use minipod_proto::disruption::DISRUPTION_TARGET;
 use minipod_proto::v1::{Pod, PodStatus, PodStatusReport};
@@ -14,7 +15,6 @@ use minipod_proto::v1::{Pod, PodStatus, PodStatusReport};
 use super::Worker;
 use crate::api::events::{Severity, container_event, pod_event};
 use crate::clock::{boot_ms, wall_ms};
-use crate::manifest::key_of;
 use crate::pod::plan::model::Step;
 use crate::pod::plan::view::Phase;
 use crate::pod::plan::{Plan, sandbox_restart};
@@ -131,10 +131,9 @@ impl Worker {
         }
         (self.reports.minor_at_ms, self.reports.correction_at_ms) = (None, None);
         (self.reports.last, self.reports.last_at_ms) = (Some(status.clone()), now_ms);
-        let (namespace, name) = key_of(&self.pod);
         let report = PodStatusReport {
-            namespace,
-            name,
+            namespace: self.pod.namespace().to_owned(),
+            name: self.pod.name().to_owned(),
             uid: self.uid.0.clone(),
             status: Some(status),
             sequence: 0,

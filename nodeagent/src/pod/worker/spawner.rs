@@ -10,7 +10,6 @@ use crate::pod::host::PodHost;
 use crate::pod::pods::{Desired, Pods, Spawn};
 
 /// Starts the workers of pods.
-#[derive(Debug)]
 pub struct WorkerSpawner {
     /// The parts of the agent that workers use.
     pub host: Arc<PodHost>,

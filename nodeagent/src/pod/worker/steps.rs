@@ -90,7 +90,6 @@ impl Worker {
             uid: self.uid.clone(),
             pod: self.pod.clone(),
             shim: self.supervisor.shim.clone(),
-            pod_ip: self.record.pod_ip.clone(),
             image: self.images.get(container).map(|image| ImageRecord::clone(image)),
             attempt: self.observed.container(container).run.as_ref().map_or(0, |run| run.attempt),
             sandbox: self.observed.sandbox_attempt,

@@ -4,6 +4,7 @@
 //! The supervisor (`Shim`) is the process that runs the pod's containers. It also creates the sandbox, the set of
 //! namespaces that they share. Sandboxes are numbered from 1.
 
+use minipod_podshim::protocol::{self, EventKind, Started};
 use tokio::sync::mpsc;
 
 use super::Worker;
@@ -12,8 +13,8 @@ use crate::clock::{boot_ms, wall_ms};
 use crate::manifest::any_container;
 use crate::pod::container::memory::tiny_memory_limit_of;
 use crate::pod::plan::backoff::step_delay_ms;
-use crate::pod::plan::model::{Ended, RunState, SandboxState, Shim as ShimState, Step};
-use crate::pod::shim::{FoundShim, Shim, ShimEvent, ShimEventKind, unread_events};
+use crate::pod::plan::model::{Ended, SandboxState, Shim as ShimState, Step};
+use crate::pod::shim::{FoundShim, Shim, ShimEvent, ended_of, sandbox_state, unread_events};
 use crate::pod::termination;
 
 /// The connection to the pod's supervisor.
@@ -42,23 +43,27 @@ impl Supervisor {
 
 impl Worker {
     pub(super) fn handle_shim_event(&mut self, event: ShimEvent) {
-        match event.kind {
+        // A newer supervisor may send a kind of event that this agent does not know.
+        let Some(kind) = event.kind else { return };
+        match kind {
             // After a restart of the agent, the supervisor may repeat the events of a helper's version that is removed.
-            ShimEventKind::Started { name, .. } | ShimEventKind::Ended { name, .. } if !self.knows(&name) => {}
-            ShimEventKind::Started { name, attempt, sandbox, wall_ms } => {
-                self.record_run_start(&name, attempt, sandbox, wall_ms);
-            }
-            ShimEventKind::Ended { name, attempt, sandbox, mut ended } => {
-                self.add_termination_message(&name, attempt, &mut ended);
-                self.record_run_end(&name, (attempt, sandbox), ended);
-            }
-            ShimEventKind::SandboxEnded { sandbox, message } => self.record_sandbox_end(sandbox, message),
+            EventKind::Started(Started { name, .. }) | EventKind::Ended(protocol::Ended { name, .. })
+                if !self.knows(&name) => {}
+            EventKind::Started(run) => self.record_run_start(&run.name, run.attempt, run.sandbox, run.started_wall_ms),
+            EventKind::Ended(run) => self.record_reported_end(&run),
+            EventKind::SandboxEnded(ended) => self.record_sandbox_end(ended.sandbox, ended.message),
         }
         self.save();
         // The event is in the saved record, so the supervisor can drop it.
-        if let (Some(shim), Some(sequence)) = (&self.supervisor.shim, event.sequence) {
-            shim.acknowledge(sequence);
+        if let Some(shim) = &self.supervisor.shim {
+            shim.acknowledge(event.sequence);
         }
+    }
+
+    fn record_reported_end(&mut self, run: &protocol::Ended) {
+        let mut ended = ended_of(run);
+        self.add_termination_message(&run.name, run.attempt, &mut ended);
+        self.record_run_end(&run.name, (run.attempt, run.sandbox), ended);
     }
 
     fn knows(&self, container: &str) -> bool {
@@ -138,17 +143,16 @@ impl Worker {
         match Shim::find(&self.host.paths.pod(&self.uid)).await {
             FoundShim::Live(shim, state, events) => {
                 self.observed.shim = ShimState::Up;
-                self.observed.sandbox = state.sandbox;
-                self.observed.sandbox_attempt = self.observed.sandbox_attempt.max(state.sandbox_attempt);
-                for (name, run) in state.runs {
+                self.observed.sandbox = sandbox_state(&state);
+                self.observed.sandbox_attempt = self.observed.sandbox_attempt.max(state.sandbox);
+                for (run, ended) in state.runs.into_iter().filter_map(|run| Some((run.started?, run.ended))) {
                     // An older supervisor still lists the versions of helpers that were removed.
-                    if !self.knows(&name) && !run.is_running() {
+                    if !self.knows(&run.name) && ended.is_some() {
                         continue;
                     }
-                    self.record_run_start(&name, run.attempt, run.sandbox, run.started_wall_ms);
-                    if let RunState::Ended(mut ended) = run.state {
-                        self.add_termination_message(&name, run.attempt, &mut ended);
-                        self.record_run_end(&name, (run.attempt, run.sandbox), ended);
+                    self.record_run_start(&run.name, run.attempt, run.sandbox, run.started_wall_ms);
+                    if let Some(ended) = ended {
+                        self.record_reported_end(&ended);
                     }
                 }
                 self.supervisor = Supervisor { shim: Some(shim), events: Some(events) };

@@ -1,5 +1,6 @@
 //! Tests how a worker, the task that runs one pod, reacts to events. No step is really performed.
 
+use minipod_podshim::protocol::{EventKind, SandboxEnded};
 use minipod_proto::v1::agent_message::Message;
 use minipod_proto::v1::{
     Container, ContainerState, ContainerStateTerminated, ContainerStatus, ObjectMeta, PodHelper, PodSpec, PodStatus,
@@ -10,7 +11,7 @@ use super::*;
 use crate::pod::host::tests::host_in;
 use crate::pod::plan::model::{Ended, PendingKill, Planned, Run, SandboxState, Shim as ShimState, Terminal};
 use crate::pod::probe::{Kind, Outcome, Probes};
-use crate::pod::shim::{ShimError, ShimEventKind};
+use crate::pod::shim::ShimError;
 
 pub(super) const NAMESPACE: &str = "default";
 
@@ -54,8 +55,8 @@ impl Fixture {
 
     fn end_sandbox(&mut self, sandbox: u32) {
         let message = "set sysctl net.x: Invalid argument".to_owned();
-        self.worker
-            .handle_shim_event(ShimEvent { sequence: None, kind: ShimEventKind::SandboxEnded { sandbox, message } });
+        let kind = Some(EventKind::SandboxEnded(SandboxEnded { sandbox, message }));
+        self.worker.handle_shim_event(ShimEvent { sequence: 0, kind });
     }
 
     /// Changes the pod in the API server and sends it to the worker.
