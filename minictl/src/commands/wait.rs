@@ -112,6 +112,12 @@ impl Goal {
     }
 }
 
+/// Why the wait for an object is over.
+enum WaitOutcome {
+    Reached,
+    Deleted,
+}
+
 /// Waits for the objects one after the other. The time limit is for all of them together.
 pub async fn run(connection: &Connection, options: &WaitArgs) -> Result<(), CliError> {
     let deadline = waiting::deadline(options.timeout);
@@ -135,8 +141,8 @@ pub async fn run(connection: &Connection, options: &WaitArgs) -> Result<(), CliE
             uid = uid.take().or(now);
             let json = object.filter(|_| !(is_other && options.goal == Goal::Delete)).map(objects::json);
             match options.goal.check(json.as_ref()) {
-                Ok(()) => Some(Ok(())),
-                Err(_) if json.is_none() && uid.is_some() => Some(Err("it was deleted".to_owned())),
+                Ok(()) => Some(WaitOutcome::Reached),
+                Err(_) if json.is_none() && uid.is_some() => Some(WaitOutcome::Deleted),
                 Err(why) => {
                     last = why;
                     None
@@ -144,8 +150,10 @@ pub async fn run(connection: &Connection, options: &WaitArgs) -> Result<(), CliE
             }
         });
         match waiting.await? {
-            Some(Ok(())) => print(&format!("{object_name} condition met\n"))?,
-            Some(Err(why)) => return Err(CliError::Lost { what: object_name, why }),
+            Some(WaitOutcome::Reached) => print(&format!("{object_name} condition met\n"))?,
+            Some(WaitOutcome::Deleted) => {
+                return Err(CliError::Lost { what: object_name, why: "it was deleted".into() });
+            }
             None => {
                 let message = format!("timed out after {} s: {object_name} {last}", options.timeout.as_secs());
                 return Err(CliError::FailedWithoutHint(message));

@@ -34,7 +34,7 @@ pub enum Store {
 }
 
 /// Options of a cluster.
-#[derive(Debug, Clone, Default)]
+#[derive(Debug, Clone)]
 pub struct Options {
     /// Name of the cluster on this machine. Empty: it has only a number.
     pub name: String,
@@ -71,7 +71,20 @@ impl Options {
     /// A cluster with these nodes, one API server, one scheduler and the embedded store.
     #[must_use]
     pub fn new(bin_dir: impl Into<PathBuf>, nodes: Vec<NodeOptions>) -> Options {
-        Options { bin_dir: bin_dir.into(), nodes, apiservers: 1, schedulers: 1, ..Options::default() }
+        Options {
+            name: String::new(),
+            bin_dir: bin_dir.into(),
+            nodes,
+            apiservers: 1,
+            has_servers_apart: false,
+            schedulers: 1,
+            store: Store::default(),
+            apiserver_flags: Vec::new(),
+            environment: Vec::new(),
+            registry_port: None,
+            has_uplink: false,
+            keeps_data: false,
+        }
     }
 
     /// The index of an API server's network namespace, if the server has one. The nodes' namespaces come first, then

@@ -135,7 +135,9 @@ impl<R: Read> Tar<R> {
         self.position = self.position.saturating_add(rest);
         (self.content_left, self.padding) = (0, 0);
         let mut block = [0; BLOCK];
-        let read_bytes = io::copy(&mut self.inner.by_ref().take(BLOCK as u64), &mut &mut block[..]).map_err(from_io)?;
+        // Unlike `read_exact`, this tells the end of the archive from half a block.
+        let mut next_block = self.inner.by_ref().take(BLOCK as u64);
+        let read_bytes = io::copy(&mut next_block, &mut block.as_mut_slice()).map_err(from_io)?;
         match read_bytes as usize {
             0 => return Ok(None),
             BLOCK => {}

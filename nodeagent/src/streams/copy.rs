@@ -53,15 +53,13 @@ async fn process_of(container: &RunningContainer) -> Result<Option<(OwnedFd, Ide
     let RunningContainer { shim, name, attempt } = container;
     let find = async || {
         let runs = shim.state().await.map_err(failed)?.runs;
-        let living = runs.into_iter().filter(|run| run.ended.is_none());
-        let mut with_pids = living.filter_map(|run| {
-            let started =
-                run.started.as_ref().filter(|started| started.name == *name && started.attempt == *attempt)?;
-            Some((started.pid, run))
-        });
-        Ok::<_, Status>(with_pids.next())
+        Ok::<_, Status>(runs.into_iter().find_map(|run| {
+            let started = run.started.as_ref()?;
+            let (pid, is_wanted) = (started.pid, started.name == *name && started.attempt == *attempt);
+            (is_wanted && run.ended.is_none()).then_some((pid, run))
+        }))
     };
-    let Some((pid, process)) = find().await? else { return Ok(None) };
+    let Some((pid, run)) = find().await? else { return Ok(None) };
     let path = format!("/proc/{pid}/root");
     let root = open(path.as_str(), OFlag::O_PATH | OFlag::O_DIRECTORY | OFlag::O_CLOEXEC, Mode::empty());
     // Checks that the pid was not reused before `open`. The pod's supervisor process (`shim`) is the parent and reaps
@@ -72,8 +70,8 @@ async fn process_of(container: &RunningContainer) -> Result<Option<(OwnedFd, Ide
     let root = root.map_err(|errno| Status::internal(format!("open the container's root: {}", errno.desc())))?;
     let too_old_message =
         "the pod's supervisor is of a version that does not know cp: delete the pod and create it again";
-    let User { uid, gid, groups } = process.user.ok_or_else(|| Status::failed_precondition(too_old_message))?;
-    Ok(Some((root, Identity { uid, gid, groups, root: uid == 0, capabilities: process.capabilities }, process.cwd)))
+    let User { uid, gid, groups } = run.user.ok_or_else(|| Status::failed_precondition(too_old_message))?;
+    Ok(Some((root, Identity { uid, gid, groups, root: uid == 0, capabilities: run.capabilities }, run.cwd)))
 }
 
 /// The owner that a container sees for files of users outside of its user namespace, as with the kernel.

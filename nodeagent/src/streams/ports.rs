@@ -50,6 +50,7 @@ pub(super) async fn forward(tunnel: &mut Tunnel, pod: &PodState, start: &PortSta
 async fn netns(shim: &Shim) -> Result<Option<Netns>, Status> {
     let failed = |error: ShimError| Status::unavailable(crate::report::chain(&error));
     let before = shim.state().await.map_err(failed)?;
+    // The pid is 0 while no sandbox runs.
     if before.pause_pid == 0 {
         return Ok(None);
     }

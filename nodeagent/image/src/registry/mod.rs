@@ -48,7 +48,7 @@ const ACCEPTED: &str = "application/vnd.oci.image.index.v1+json, application/vnd
                         application/vnd.docker.distribution.manifest.list.v2+json, \
                         application/vnd.docker.distribution.manifest.v2+json, */*";
 
-/// The credentials or token in a request's `Authorization` header.
+/// The credentials or token in a request's `Authorization` header. It has no `Debug`, so that no log shows them.
 #[derive(Clone)]
 enum Authorization {
     Basic(Credentials),

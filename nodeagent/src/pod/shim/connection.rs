@@ -113,7 +113,8 @@ impl Task {
     /// Passes an answer to the caller that waits for it. If the response is an event instead, returns the event.
     fn dispatch(&mut self, response: Response) -> Option<ShimEvent> {
         match response.kind? {
-            ResponseKind::Event(event) => Some(event),
+            // The event of a newer supervisor may have a kind that this agent does not know.
+            ResponseKind::Event(event) => event.kind.is_some().then_some(event),
             reply => {
                 // An error means that the caller no longer waits.
                 let _ = self.waiting.remove(&response.id)?.send(reply);

@@ -27,6 +27,17 @@ const READY_TIMEOUT: Duration = Duration::from_secs(10);
 /// path of the pod's directory, and as an argument.
 const UID_BYTES: usize = 64;
 
+/// The files that a supervisor gets for its pod.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct ShimFiles<'a> {
+    /// The pod's socket, which is already listening.
+    pub listener: BorrowedFd<'a>,
+    /// The pod's lock file, which is already locked.
+    pub lock: BorrowedFd<'a>,
+    /// The file for the supervisor's error messages.
+    pub error_log: BorrowedFd<'a>,
+}
+
 /// A spare supervisor that is ready.
 #[derive(Debug)]
 pub(super) struct ReadySpare {
@@ -50,13 +61,12 @@ impl Spare {
         self.wanted.notified().await;
     }
 
-    /// Makes the spare the supervisor of a pod. `None` if there is no spare, or if it cannot be used. `files`
-    /// are the pod's listening socket, its locked lock file, and the file for the supervisor's error messages.
-    pub(super) fn assign(&self, arguments: &[String], files: [BorrowedFd<'_>; 3]) -> Option<ReadySpare> {
+    /// Makes the spare the supervisor of a pod. `None` if there is no spare, or if it cannot be used.
+    pub(super) fn assign(&self, arguments: &[String], files: ShimFiles<'_>) -> Option<ReadySpare> {
         let bytes = assignment::encode(arguments)?;
         self.wanted.notify_one();
         let ready = lock(&self.ready).take()?;
-        match fd_passing::send(&ready.socket, &bytes, &files) {
+        match fd_passing::send(&ready.socket, &bytes, &[files.listener, files.lock, files.error_log]) {
             Ok(()) => Some(ready),
             Err(errno) => {
                 tracing::warn!(%errno, "the spare supervisor has ended");

@@ -18,6 +18,7 @@ use minipod_podshim::protocol::files;
 use nix::errno::Errno;
 use nix::sys::socket::{AddressFamily, Backlog, SockFlag, SockType, UnixAddr, bind, listen, socket};
 
+use super::spare::ShimFiles;
 use super::{ShimError, Supervisors};
 use crate::manifest::Uid;
 use crate::net::Netns;
@@ -50,7 +51,8 @@ pub(super) async fn ensure(supervisors: &Supervisors, uid: &Uid, dir: &Path) -> 
     let log = dir.join(ERROR_LOG);
     let error_log = OpenOptions::new().create(true).append(true).open(&log).map_err(file_error("create", &log))?;
     let arguments = arguments_of(supervisors, uid, dir);
-    if let Some(spare) = supervisors.spare.assign(&arguments, [listener.as_fd(), file.as_fd(), error_log.as_fd()]) {
+    let shim_files = ShimFiles { listener: listener.as_fd(), lock: file.as_fd(), error_log: error_log.as_fd() };
+    if let Some(spare) = supervisors.spare.assign(&arguments, shim_files) {
         return Ok(spare.network);
     }
     // Uses only options that posix_spawn supports. With other options, such as another working directory, Rust would
@@ -110,7 +112,6 @@ fn listen_at(path: &Path) -> Result<OwnedFd, FileError> {
 
 #[cfg(test)]
 mod tests {
-
     use minipod_podshim::program::Program;
 
     use super::*;
