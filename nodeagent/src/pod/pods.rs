@@ -236,7 +236,7 @@ impl Pods {
             tracing::error!(pod = pod.key(), "the API server sent a pod without a usable uid");
             return;
         };
-        shrink_lists(&mut pod);
+        pod.shrink_to_fit();
         let pod = Arc::new(pod);
         if let Some(live) = inner.live.get_mut(&uid) {
             live.references = references(&pod).into_iter().collect();
@@ -268,19 +268,6 @@ impl Pods {
         let (sender, receiver) = watch::channel(desired);
         inner.live.insert(uid.clone(), WorkerHandle { key, references, desired: sender });
         self.spawn.spawn(uid, receiver);
-    }
-}
-
-/// A decoded list has room for at least four elements. For the large elements, that is 6 kB of an ordinary pod.
-fn shrink_lists(pod: &mut Pod) {
-    if let Some(spec) = &mut pod.spec {
-        spec.containers.shrink_to_fit();
-        spec.init_containers.shrink_to_fit();
-        spec.volumes.shrink_to_fit();
-    }
-    if let Some(status) = &mut pod.status {
-        status.container_statuses.shrink_to_fit();
-        status.init_container_statuses.shrink_to_fit();
     }
 }
 

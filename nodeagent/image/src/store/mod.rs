@@ -268,15 +268,15 @@ impl ImageStore {
     }
 
     /// The image that a reference stands for, for a pod that is about to use it. From now on the image counts as used,
-    /// so garbage collection keeps it.
+    /// so garbage collection keeps it. All pods of an image share its record.
     #[must_use]
-    pub fn get_for_use(&self, reference: &str) -> Option<ImageRecord> {
+    pub fn get_for_use(&self, reference: &str) -> Option<Arc<ImageRecord>> {
         let mut last_used = lock(&self.last_used);
         // The lock of `last_used` covers both the search and the note that the image is used. The removal of an image
         // takes the same lock, so it cannot happen in between.
         let found = self.find(reference)?;
         last_used.insert(found.id.clone(), self.now_ms());
-        Some(ImageRecord::clone(&found))
+        Some(found)
     }
 
     /// The present time, milliseconds since the epoch: the wall clock at the opening of the store, plus the time since

@@ -6,6 +6,7 @@
 
 use std::os::unix::fs::PermissionsExt as _;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 
 use minipod_podshim::protocol::{ContainerSpec, LogSpec, Resize, ResizeContainer};
 use minipod_proto::Resource;
@@ -235,8 +236,8 @@ pub(super) async fn kill_container(job: &Job, name: &str, grace_ms: u64) -> Resu
         Some(signal) => signal,
         None => {
             let container = container(job, name).unwrap_or_default();
-            let image = job.image.clone().or_else(|| job.host.images.store.get(&container.image));
-            stop_signal(&container, image.as_ref())
+            let image = job.image.clone().or_else(|| job.host.images.store.get(&container.image).map(Arc::new));
+            stop_signal(&container, image.as_deref())
         }
     };
     shim(job)?.kill(name, job.attempt, signal, grace_ms).await?;

@@ -2,6 +2,7 @@
 //! does not wait for them.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
 use minipod_fs::file_error;
 use minipod_proto::helpers::Role;
@@ -56,12 +57,15 @@ pub(super) async fn prepare(job: &Job, helper: &PodHelper) -> Result<StepOutput,
     });
     let changes_user = checked.await.map_err(|_| StepError::Interrupted)??;
     let prepared = PreparedHelper { pulled_as, volume_images, changes_user };
-    Ok(StepOutput::Image(Box::new(image), origin, Some(Box::new(prepared))))
+    Ok(StepOutput::Image(image, origin, Some(Box::new(prepared))))
 }
 
 /// Provides the image that the revision has in other pods, or that this version has had before. Also returns its
 /// `repository@digest`.
-async fn obtain_pinned_image(job: &Job, helper: &PodHelper) -> Result<(ImageRecord, ImageOrigin, String), StepError> {
+async fn obtain_pinned_image(
+    job: &Job,
+    helper: &PodHelper,
+) -> Result<(Arc<ImageRecord>, ImageOrigin, String), StepError> {
     let container = container(job, &helper.run_name)?;
     let (tag, policy, store) = (&container.image, container.image_pull_policy.as_str(), &job.host.images.store);
     // A webhook may have given this pod another image than the others.

@@ -1,6 +1,7 @@
 //! Provides the image of a container or a volume. The image is already on the node, or the agent pulls it.
 
 use std::convert::Infallible;
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use minipod_proto::references::Reference as Source;
@@ -49,7 +50,7 @@ impl ImageOrigin {
 pub(super) async fn prepare_image(job: &Job, name: &str) -> Result<StepOutput, StepError> {
     let container = container(job, name)?;
     let (record, origin) = obtain_image(job, &container.image, &container.image_pull_policy, name).await?;
-    Ok(StepOutput::Image(Box::new(record), origin, None))
+    Ok(StepOutput::Image(record, origin, None))
 }
 
 /// Provides an image according to `policy`, the imagePullPolicy. `Never` does not contact the registry, and
@@ -62,7 +63,7 @@ pub(super) async fn obtain_image(
     image: &str,
     policy: &str,
     name: &str,
-) -> Result<(ImageRecord, ImageOrigin), StepError> {
+) -> Result<(Arc<ImageRecord>, ImageOrigin), StepError> {
     let (images, puller) = (&job.host.images.store, &job.host.images.puller);
     let pull_error = |source| StepError::Pull { image: image.to_owned(), source };
     let objects = job.host.sources.of_pod(&job.pod);
@@ -94,7 +95,7 @@ pub(super) async fn obtain_image(
     job.host.images.note_loaded();
     // `get_for_use` marks the image as used now. The image may have been on the node before, under another name, and
     // unused for a long time.
-    let record = images.get_for_use(record.id.as_str()).unwrap_or(record);
+    let record = images.get_for_use(record.id.as_str()).unwrap_or_else(|| Arc::new(record));
     Ok((record, ImageOrigin::Pulled { ms: boot_ms() - began_ms }))
 }
 
@@ -107,7 +108,7 @@ pub async fn find_image(
     image: &str,
     policy: &str,
     keys: &Keyring,
-) -> Result<Option<(ImageRecord, ImageOrigin)>, StepError> {
+) -> Result<Option<(Arc<ImageRecord>, ImageOrigin)>, StepError> {
     let Images { store: images, puller, .. } = images;
     let pull_error = |source| StepError::Pull { image: image.to_owned(), source };
     let pod_credentials = |repository: &str| puller.credentials_for(repository, keys);

@@ -63,7 +63,7 @@ pub struct Job {
     /// The connection to the pod's supervisor, if there is one.
     pub shim: Option<Shim>,
     /// The image that was prepared for the step's container.
-    pub image: Option<ImageRecord>,
+    pub image: Option<Arc<ImageRecord>>,
     /// The number of the container's newest run.
     pub attempt: u32,
     /// The number of the newest sandbox.
@@ -95,7 +95,7 @@ pub enum StepOutput {
     /// The volumes exist. The map has the image id of each image volume, by volume name.
     Volumes(BTreeMap<String, String>),
     /// A container's image, and how the node got it. A helper has got its volumes and files too.
-    Image(Box<ImageRecord>, ImageOrigin, Option<Box<PreparedHelper>>),
+    Image(Arc<ImageRecord>, ImageOrigin, Option<Box<PreparedHelper>>),
     /// A process of the container listens on its port.
     Listens,
     /// The limits were changed.

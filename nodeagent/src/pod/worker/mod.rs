@@ -80,7 +80,7 @@ struct Worker {
     /// Whether `record` has changes whose write may wait, see [`Worker::save_and_publish`].
     has_unsaved_changes: bool,
     /// The images that were prepared, by container.
-    images: BTreeMap<String, Box<ImageRecord>>,
+    images: BTreeMap<String, Arc<ImageRecord>>,
     /// Set if the pod arrived while the node was under pressure, and the node therefore refuses the pod.
     refused_on_arrival: Option<Refusal>,
     supervisor: Supervisor,

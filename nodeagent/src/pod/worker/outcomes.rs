@@ -4,6 +4,7 @@
 //! supervisor is the process that runs the pod's containers. A run is one start of a container.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
 use minipod_proto::node_loss::{SHUTDOWN, is_movable};
 
@@ -167,7 +168,7 @@ impl Worker {
         }
     }
 
-    fn record_image(&mut self, name: &str, image: Box<ImageRecord>, origin: ImageOrigin) {
+    fn record_image(&mut self, name: &str, image: Arc<ImageRecord>, origin: ImageOrigin) {
         self.failures.images.remove(name);
         let reference = self.image_of(name);
         let message = origin.message(&reference, &image);

@@ -10,7 +10,6 @@ use tokio::task::JoinSet;
 use super::Worker;
 use crate::api::events::Severity;
 use crate::clock::wall_us;
-use crate::image::ImageRecord;
 use crate::pod::execute::{Job, StepError, StepOutput, perform};
 use crate::pod::plan::Plan;
 use crate::pod::plan::model::Step;
@@ -90,7 +89,7 @@ impl Worker {
             uid: self.uid.clone(),
             pod: self.pod.clone(),
             shim: self.supervisor.shim.clone(),
-            image: self.images.get(container).map(|image| ImageRecord::clone(image)),
+            image: self.images.get(container).cloned(),
             attempt: self.observed.container(container).run.as_ref().map_or(0, |run| run.attempt),
             sandbox: self.observed.sandbox_attempt,
             record: self.record.clone(),
