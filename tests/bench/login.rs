@@ -9,7 +9,7 @@ use std::time::Instant;
 
 use minictl::local::Store;
 use minipod_identity::User;
-use minipod_identity::rbac::{Objects, Policy, Request, Role, RoleBinding, RoleRef, Subject, defaults};
+use minipod_identity::rbac::{Decision, Objects, Policy, Request, Role, RoleBinding, RoleRef, Subject, defaults};
 use minipod_tests::e2e::{measure, workload};
 use minipod_tests::kernel;
 use minipod_tests::plane::Port;
@@ -91,7 +91,7 @@ fn authorization() {
         (0..CALLS).for_each(|_| assert_eq!(is_allowed(black_box(&request)), resource == "pods"));
         figure(key, start.elapsed().as_secs_f64() * 1e6 / f64::from(CALLS));
     };
-    let with_reason = |request: &Request| black_box(policy.authorize(request)).is_allowed();
+    let with_reason = |request: &Request| black_box(policy.authorize(request)) == Decision::Allowed;
     measure("authorize_allowed_us", "pods", &with_reason);
     measure("authorize_denied_us", "resourcequotas", &|request| policy.allows(request));
     measure("authorize_denied_with_reason_us", "resourcequotas", &with_reason);

@@ -106,14 +106,6 @@ impl<'a> Request<'a> {
     }
 }
 
-impl Decision {
-    /// Whether the user may make the request.
-    #[must_use]
-    pub fn is_allowed(&self) -> bool {
-        *self == Decision::Allowed
-    }
-}
-
 impl Policy {
     /// Indexes these objects. As in Kubernetes, a binding to a role that does not exist grants nothing until the role
     /// exists.

@@ -191,7 +191,7 @@ fn a_reason_says_who_what_and_which_role_would_allow_it() {
                     else; to allow only this: minictl create clusterrole NAME --verb=get --non-resource-url=/metrics \
                     && minictl create clusterrolebinding NAME --clusterrole=NAME --user=eve";
     assert_eq!(policy.authorize_path(&path), Decision::Denied { reason: expected.to_owned() });
-    assert!(policy.authorize_path(&PathRequest { path: "/version", ..path }).is_allowed());
+    assert_eq!(policy.authorize_path(&PathRequest { path: "/version", ..path }), Decision::Allowed);
     let Decision::Denied { reason } = Policy::default().authorize(&Request::new(&eve, "get", "pods")) else { panic!() };
     let expected = "user \"eve\" cannot get pods at the cluster scope; no default role allows it; to allow only this: \
                     minictl create clusterrole NAME --verb=get --resource=pods && minictl create clusterrolebinding \
