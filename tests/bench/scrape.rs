@@ -48,7 +48,7 @@ async fn measure(cluster: &mut Cluster) -> Result<(), String> {
     if !cluster.minictl(&["wait", "pods", "--all", "--for=condition=Ready", "--timeout=5m"]).status.success() {
         return Err("not all pods have become ready".to_owned());
     }
-    let login = cluster.local.admin_kubeconfig().map_err(|error| error.to_string())?;
+    let login = cluster.local.admin_kubeconfig();
     let api = Rest::to(&Target::read(&login)?)?;
     let get = async |page: &str| match api
         .send("GET", &format!("/api/v1/nodes/node/proxy/{page}"), "*/*", String::new())

@@ -22,7 +22,7 @@ const NEW_VERSION: &str = "version-2";
 
 pub async fn run(pods: usize) -> Result<(), Box<dyn Error>> {
     let cluster = dense_node().await;
-    let (client, cgroup) = (cluster.client(), cluster.local.names()?.node_cgroup(0));
+    let (client, cgroup) = (cluster.client(), cluster.local.names().node_cgroup(0));
     let sidecar = format!(
         "apiVersion: minipod.dev/v1
 kind: Sidecar

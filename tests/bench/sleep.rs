@@ -77,7 +77,7 @@ async fn measure_wakes(cluster: &Cluster) -> Result<(), String> {
 
 async fn measure_memory(cluster: &mut Cluster) -> Result<(), String> {
     let daemons = ["node", "apiserver"].map(|name| cluster.local.daemon(name).expect("it runs").pid());
-    let dns_lock = cluster.local.names().map_err(|error| error.to_string())?.node_run_dir(0).join("dns.lock");
+    let dns_lock = cluster.local.names().node_run_dir(0).join("dns.lock");
     let settled_mb = async || {
         tokio::time::sleep(SETTLING).await;
         let dns = kernel::processes_with_argument(&dns_lock.to_string_lossy()).into_iter().map(|process| process.pid);

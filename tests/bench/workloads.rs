@@ -101,7 +101,7 @@ async fn deployments() -> Result<(), String> {
 
 /// The resident memory of the API server and of one agent, and what that agent's DNS server adds.
 fn memory(cluster: &mut Cluster, state: &str) -> Result<(), String> {
-    let lock = cluster.local.names().map_err(|error| error.to_string())?.node_run_dir(0).join("dns.lock");
+    let lock = cluster.local.names().node_run_dir(0).join("dns.lock");
     let dns = kernel::processes_with_argument(&lock.to_string_lossy())
         .first()
         .and_then(|process| kernel::pss_kb(process.pid));
@@ -152,7 +152,7 @@ async fn start_backends(cluster: &Cluster) -> Result<Vec<(&'static str, String)>
 
 /// The times from a change of an EndpointSlice until both nodes send a new connection to the new endpoint, in ms.
 async fn changes(cluster: &Cluster, backends: &[(&str, String)]) -> Result<Vec<f64>, String> {
-    let slot = cluster.local.names().map_err(|error| error.to_string())?;
+    let slot = cluster.local.names();
     let all_say = |wanted: &str| {
         (0..NODES.len()).all(|index| fetch(slot.node_ip(index)).is_ok_and(|answer| answer.contains(wanted)))
     };

@@ -76,7 +76,7 @@ async fn operate(client: Client) {
 }
 
 async fn connect(cluster: &Cluster) -> Client {
-    let file = Kubeconfig::read_from(cluster.local.admin_kubeconfig().expect("a login")).expect("a kubeconfig");
+    let file = Kubeconfig::read_from(cluster.local.admin_kubeconfig()).expect("a kubeconfig");
     let config = Config::from_custom_kubeconfig(file, &KubeConfigOptions::default()).await.expect("a context");
     Client::try_from(config).expect("a client")
 }

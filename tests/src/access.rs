@@ -70,7 +70,7 @@ pub async fn run(cluster: &Cluster) -> Result<Vec<(&'static str, f64)>, String> 
     let mut figures = Vec::new();
     cluster.create(pod(POD)).await;
     cluster.until_phase("hands", "Running").await;
-    let slot = cluster.local.names().map_err(|error| error.to_string())?;
+    let slot = cluster.local.names();
     let uid = cluster.pod("hands").await?.uid().to_owned();
     let socket = slot.node_run_dir(0).join("pods").join(&uid).join("shim.sock");
     let mut at_node = Vec::new();
@@ -159,7 +159,7 @@ async fn log(cluster: &Cluster) -> Result<f64, String> {
     let ended = state.terminated.ok_or("the writer has not ended")?;
     let seconds = |time: Option<Time>| time.map_or(0.0, |time| time.seconds as f64 + f64::from(time.nanos) / 1e9);
     let took = seconds(ended.finished_at) - seconds(ended.started_at);
-    let slot = cluster.local.names().map_err(|error| error.to_string())?;
+    let slot = cluster.local.names();
     let uid = pod.uid().to_owned();
     check_log(&slot.node_data_dir(0).join("logs").join(format!("default_writer_{uid}")).join("app"))?;
     Ok((LINES * TIMES * 100) as f64 / 1e6 / took)

@@ -125,7 +125,7 @@ impl Cluster {
     pub fn minictl(&self, arguments: &[&str]) -> Output {
         let mut command = minictl_command(self.local.server());
         if self.local.options().has_servers_apart {
-            command.env(KUBECONFIG_VARIABLE, self.local.admin_kubeconfig().expect("the cluster is up"));
+            command.env(KUBECONFIG_VARIABLE, self.local.admin_kubeconfig());
         }
         output_of(command.args(arguments))
     }
@@ -250,7 +250,7 @@ impl Cluster {
     /// # Panics
     /// When something remains.
     pub async fn leaves_nothing(&self, pod: &Pod) {
-        let names = self.local.names().expect("the cluster is up");
+        let names = self.local.names();
         let (run, data) = (names.run(), names.data());
         wait::until(&format!("pod {} to leave nothing", pod.name()), || async {
             let left = crate::kernel::remains(pod.uid(), &[&run, &data]);

@@ -16,7 +16,7 @@ impl Cluster {
     /// When there is no such node.
     pub fn cut_link(&self, node: &str, is_cut: bool) {
         let index = self.local.options().nodes.iter().position(|known| known.name == node).expect("a node");
-        let names = self.local.names().expect("the cluster is up");
+        let names = self.local.names();
         let (switch, port) = (names.switch_netns(), names.switch_port(index));
         let change: &[&str] = if is_cut { &["nomaster"] } else { &["master", "switch"] };
         let done = Command::new("ip").args(["-n", &switch, "link", "set", &port]).args(change).output();

@@ -221,7 +221,7 @@ async fn ports_terminals_and_logs_of_a_pod() {
     cluster.delete_completely("reloaded").await;
 
     // Pull an image from a registry that needs credentials, which come from a Secret.
-    let gateway = cluster.local.names().expect("the cluster is up").gateway();
+    let gateway = cluster.local.names().gateway();
     let registry = Registry::closed_at((gateway, port).into());
     registry.push_as(&image("busybox"), "team/box:1", &["--dest-creds=user:word"]);
     let wanted = format!("{}/team/box:1", registry.host);

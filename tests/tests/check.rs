@@ -93,7 +93,7 @@ async fn faults_in_the_kernel_are_named() {
         .await;
     }
     // Node a has a directory and a mount of a pod that nobody knows.
-    let forgotten = cluster.local.names().expect("a slot").node_data_dir(0).join("pods/forgotten");
+    let forgotten = cluster.local.names().node_data_dir(0).join("pods/forgotten");
     run(&format!("mkdir {0} && mount -t tmpfs tmpfs {0}", forgotten.display()));
 
     let output = cluster.minictl(&["check"]);

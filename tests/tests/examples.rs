@@ -359,7 +359,7 @@ async fn a_war_comes_from_its_own_image_and_tomcat_serves_it() {
     let port = free_port();
     let nodes = NODES.map(|(name, memory)| NodeOptions::with_memory(name, memory)).into();
     let cluster = Cluster::start_with(Options { registry_port: Some(port), ..Options::new(bin_dir(), nodes) }).await;
-    let gateway = cluster.local.names().expect("the cluster is up").gateway();
+    let gateway = cluster.local.names().gateway();
     let registry = Registry::at((gateway, port).into());
     for name in ["sample", "tomcat"] {
         // Push the layers uncompressed: compressing hundreds of megabytes would take longer than the pull.

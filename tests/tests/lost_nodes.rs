@@ -204,7 +204,7 @@ async fn a_node_that_cannot_work_keeps_its_pods() {
     let cluster = start(&["a"], 1).await;
     let running = Started::new(&cluster, plain("runs", "a", "")).await;
     // The DNS server ends with its lock file, and the directory keeps the next one from starting.
-    let run_dir = cluster.local.names().expect("the cluster is up").node_run_dir(0);
+    let run_dir = cluster.local.names().node_run_dir(0);
     std::fs::create_dir(run_dir.join("dns.draft")).expect("a directory");
     std::fs::remove_file(run_dir.join("dns.lock")).expect("a DNS server runs");
     until_output_contains(&cluster, &["describe", "node", "a"], LACK).await;

@@ -34,7 +34,7 @@ async fn only_the_pods_of_a_share_wait_for_its_server() {
     let mut mountd = export();
     start_server();
     let mut cluster = Cluster::start(&[("a", "1Gi"), ("b", "1Gi")]).await;
-    let server = cluster.local.names().expect("the cluster is up").gateway();
+    let server = cluster.local.names().gateway();
     let source = format!("nfs: {{server: {server}, path: /}}");
     cluster.create_all(&example("nfs.yaml").replace("nfs: {server: nas.example.org, path: /export}", &source)).await;
     let mut nodes = Vec::new();

@@ -49,7 +49,7 @@ fn sample(page: &str, name: &str, label: &str) -> Result<f64, String> {
 #[tokio::test]
 async fn the_pages_of_a_node_agree_with_the_kernel() {
     let cluster = Cluster::start(&[("a", "1Gi")]).await;
-    let target = Target::read(&cluster.local.admin_kubeconfig().expect("a login")).expect("a server");
+    let target = Target::read(&cluster.local.admin_kubeconfig()).expect("a server");
     let api = Rest::to(&target).expect("a connection");
     let claims = "/api/v1/namespaces/default/persistentvolumeclaims";
     assert_eq!(api.send("POST", claims, "application/json", CLAIM.to_owned()).await.expect("an answer").0, 201);

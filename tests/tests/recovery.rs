@@ -169,7 +169,7 @@ fn restart_with_store(cluster: &mut Cluster, change: impl FnOnce(&Path)) {
             daemon.kill();
         }
     }
-    let data = cluster.local.names().expect("the cluster is up").data();
+    let data = cluster.local.names().data();
     change(&data.join(if with_etcd { "etcd" } else { "store" }));
     if with_etcd {
         cluster.local.restart("etcd").expect("started again");

@@ -297,7 +297,7 @@ async fn a_server_without_the_key_empties_no_volume_and_starts_other_pods() {
     })
     .await;
     let data_dir = if cluster.local.daemon("etcd").is_some() { "apiserver" } else { "store" };
-    let file = cluster.local.names().expect("it is up").data().join(data_dir).join("pki/secrets.key");
+    let file = cluster.local.names().data().join(data_dir).join("pki/secrets.key");
     fs::rename(&file, file.with_extension("away")).expect("renamed");
     cluster.local.restart("apiserver").expect("started again");
     wait::until("the server to lack the key", || async {

@@ -194,7 +194,7 @@ async fn a_pod_has_one_trace_and_a_timeline() {
     let mut cluster = Cluster::start_with(Options::new(starters.path(), nodes)).await;
     the_timeline_needs_no_collector(&cluster).await;
 
-    let gateway = cluster.local.names().expect("the cluster is up").gateway();
+    let gateway = cluster.local.names().gateway();
     let listener = tokio::net::TcpListener::bind((gateway, 0)).await.expect("a port in the cluster's network");
     let address = listener.local_addr().expect("bound");
     let collector = Collector::default();
@@ -224,7 +224,7 @@ async fn a_pod_has_one_trace_and_a_timeline() {
 async fn a_request_through_the_gateway_joins_the_trace_of_its_client(cluster: &Cluster, collector: &Collector) {
     let (trace, span) = ("99998888777766665555444433332222", CALLER.1);
     cluster.create_all(&ingress("web", "web.localhost")).await;
-    let node = cluster.local.names().expect("the cluster is up").node_ip(0);
+    let node = cluster.local.names().node_ip(0);
     // The Ingress has no Service, which does not matter here.
     until_answer(node, "web.localhost", "/", "503");
     let mut client = Client::new(node).with_header(&format!("traceparent: 00-{trace}-{span}-01"));

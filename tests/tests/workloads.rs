@@ -129,7 +129,7 @@ async fn workloads_outlast_their_api_servers_and_a_node() {
     assert_eq!((pods(&cluster, "db").await[0].uid(), lines("db").len()), (db.uid(), 1));
 
     // The agent starts a DNS server again that has died.
-    let lock = cluster.local.names().expect("it is up").node_run_dir(0).join("dns.lock");
+    let lock = cluster.local.names().node_run_dir(0).join("dns.lock");
     let servers = || {
         let all = kernel::processes_with_argument(&lock.to_string_lossy()).into_iter();
         // The machines of other tests have the same paths.

@@ -133,7 +133,7 @@ pub async fn run(options: &UpArgs) -> Result<(), CliError> {
 /// `images` are the names of the images that the nodes have.
 pub fn usage(cluster: &LocalCluster, images: &[String], ports: Option<SitePorts>) -> Result<String, CliError> {
     let Options { name, has_uplink, bin_dir: programs, .. } = cluster.options();
-    let handle = if name.is_empty() { cluster.names()?.number().to_string() } else { name.clone() };
+    let handle = if name.is_empty() { cluster.names().number().to_string() } else { name.clone() };
     let mut lines = vec![format!("export MINIPOD_SERVER={}", cluster.server())];
     let own = std::env::current_exe().map_err(CliError::file("find", "this executable"))?;
     let own = if own.ends_with("minipod") { own.with_file_name("minictl") } else { own };
@@ -154,7 +154,7 @@ pub fn usage(cluster: &LocalCluster, images: &[String], ports: Option<SitePorts>
         let urls = format!("http://shop.localhost:{http} or https://shop.localhost:{https}");
         lines.push(format!("minictl expose deployment/NAME --host shop.localhost   # then open {urls}"));
     }
-    let admin = cluster.admin_kubeconfig()?.display().to_string();
+    let admin = cluster.admin_kubeconfig().display().to_string();
     lines.push(format!("minictl --kubeconfig {admin} auth whoami   # users other than root need a copy of this file"));
     lines.push(format!("minictl down {handle}   # ends this cluster and no other\n"));
     Ok(lines.join("\n"))

@@ -31,8 +31,9 @@ const PAUSE: Duration = Duration::from_millis(20);
 /// A running cluster. Dropping this value removes the cluster, unless [`keep`](LocalCluster::keep) was called.
 #[derive(Debug)]
 pub struct LocalCluster {
-    /// `None` after the cluster was kept or removed.
-    slot: Option<Slot>,
+    slot: Slot,
+    /// False after the cluster was kept or removed.
+    is_owned: bool,
     options: Options,
     /// The daemons by name, as in [`LocalCluster::daemon`].
     daemons: BTreeMap<String, Daemon>,
@@ -70,7 +71,7 @@ impl LocalCluster {
         let (number, daemons, warnings) = (slot.number(), BTreeMap::new(), Vec::new());
         let all_urls = addresses.into_iter().chain(servers.iter().map(ServerAddresses::secure_url)).collect();
         let mut cluster =
-            LocalCluster { slot: Some(slot), options, daemons, server, all_urls, client, nameservers, warnings };
+            LocalCluster { slot, is_owned: true, options, daemons, server, all_urls, client, nameservers, warnings };
         cluster.start_all(etcd, &servers).await?;
         if cluster.options.keeps_data {
             Saved { name: cluster.options.name.clone(), shape: cluster.options.shape(), servers }.write(number)?;
@@ -79,18 +80,18 @@ impl LocalCluster {
     }
 
     async fn start_all(&mut self, etcd: Option<PathBuf>, servers: &[ServerAddresses]) -> Result<(), LocalError> {
-        network::create(self.names()?, self.options.machines())?;
+        network::create(&self.slot, self.options.machines())?;
         let etcd = etcd.map(|etcd| self.start_etcd(&etcd)).transpose()?;
         let secure = servers.iter().map(ServerAddresses::secure_url).collect();
-        let logins = Logins::create(&self.names()?.data().join("certs"), &servers::peers(servers), secure)?;
-        let admin = self.admin_kubeconfig()?;
+        let logins = Logins::create(&self.slot.data().join("certs"), &servers::peers(servers), secure)?;
+        let admin = self.admin_kubeconfig();
         logins.write(&admin, "admin", MASTERS)?;
         if self.options.has_servers_apart {
             self.server = logins.servers().join(",");
             self.client = connect(&self.server, Some(logins::credentials(&admin)?))?;
         }
         for (index, server) in servers.iter().enumerate() {
-            let (slot, own) = (self.names()?, &self.options.apiserver_flags);
+            let (slot, own) = (&self.slot, &self.options.apiserver_flags);
             let mut arguments = servers::arguments(server, servers, etcd.as_deref(), &slot.data());
             arguments.push(format!("--cluster-cidr={}", slot.cluster_cidr()));
             arguments.extend(logins.apiserver_flags());
@@ -105,7 +106,7 @@ impl LocalCluster {
         }
         // Creating the uplink takes some milliseconds. It comes last, so that the daemons start up in the meantime.
         if let Some(nameservers) = &self.nameservers
-            && let Err(error) = uplink::create(self.names()?, self.options.nodes.len(), nameservers)
+            && let Err(error) = uplink::create(&self.slot, self.options.nodes.len(), nameservers)
         {
             self.warnings.push(format!("the nodes reach no registry: {error}"));
         }
@@ -114,11 +115,11 @@ impl LocalCluster {
 
     fn start_etcd(&mut self, etcd: &Path) -> Result<String, LocalError> {
         let (client_port, peer_port) = (process::free_port()?, process::free_port()?);
-        let host = if self.options.has_servers_apart { self.names()?.gateway() } else { Ipv4Addr::LOCALHOST };
+        let host = if self.options.has_servers_apart { self.slot.gateway() } else { Ipv4Addr::LOCALHOST };
         let client_url = format!("http://{host}:{client_port}");
         let peer_url = format!("http://127.0.0.1:{peer_port}");
         let arguments = [
-            format!("--data-dir={}", self.names()?.data().join("etcd").display()),
+            format!("--data-dir={}", self.slot.data().join("etcd").display()),
             format!("--listen-client-urls={client_url}"),
             format!("--advertise-client-urls={client_url}"),
             format!("--listen-peer-urls={peer_url}"),
@@ -133,7 +134,7 @@ impl LocalCluster {
 
     fn start_scheduler(&mut self, index: usize, logins: &Logins) -> Result<(), LocalError> {
         let name = format!("scheduler-{index}");
-        let login = self.names()?.data().join(format!("{name}.conf"));
+        let login = self.slot.data().join(format!("{name}.conf"));
         logins.write(&login, SCHEDULER, "")?;
         // Each scheduler gets a different API server first in its list, so that the schedulers spread over the API
         // servers.
@@ -145,7 +146,7 @@ impl LocalCluster {
     }
 
     fn start_agent(&mut self, index: usize, logins: &Logins) -> Result<(), LocalError> {
-        let slot = self.names()?;
+        let slot = &self.slot;
         let node = self.options.nodes[index].clone();
         let login = slot.data().join(format!("agent-{index}.conf"));
         logins.write(&login, &User::node(&node.name).name, NODES)?;
@@ -200,7 +201,7 @@ impl LocalCluster {
         arguments: &[String],
         machine: Option<usize>,
     ) -> Result<(), LocalError> {
-        let slot = self.names()?;
+        let slot = &self.slot;
         let node = machine.and_then(|index| self.options.nodes.get(index));
         let own_variables = node.into_iter().flat_map(|node| &node.environment);
         let launch = Launch {
@@ -221,7 +222,7 @@ impl LocalCluster {
     /// # Errors
     /// When no port is free, or the process that serves the ports cannot be started.
     pub fn open_site_ports(&self, bin_dir: &Path) -> Result<SitePorts, LocalError> {
-        site_ports::open(self.names()?, self.options.nodes.len(), self.all_urls.clone(), bin_dir)
+        site_ports::open(&self.slot, self.options.nodes.len(), self.all_urls.clone(), bin_dir)
     }
 
     /// Starts a daemon again with the same options. Kills it first if it still runs.
@@ -233,7 +234,7 @@ impl LocalCluster {
         daemon.kill();
         *daemon = daemon.launch().start()?;
         let (pid, start_ticks) = (daemon.pid(), daemon.start_ticks());
-        self.names()?.record_pid(pid, start_ticks)
+        self.slot.record_pid(pid, start_ticks)
     }
 
     /// Does to a node what a power cut does to a machine: it kills the agent and all pods, and keeps only the data
@@ -246,7 +247,7 @@ impl LocalCluster {
         let (index, agent) =
             index.zip(self.daemons.get_mut(node)).ok_or_else(|| LocalError::NoSuchDaemon(node.to_owned()))?;
         agent.kill();
-        power_off(self.names()?, index)
+        power_off(&self.slot, index)
     }
 
     async fn wait_ready(&mut self) -> Result<(), LocalError> {
@@ -259,11 +260,7 @@ impl LocalCluster {
                 Err(error) => error.to_string(),
             };
             if start.elapsed() > START_TIMEOUT {
-                return Err(LocalError::NotReady {
-                    seconds: START_TIMEOUT.as_secs(),
-                    state,
-                    logs: self.names()?.data(),
-                });
+                return Err(LocalError::NotReady { seconds: START_TIMEOUT.as_secs(), state, logs: self.slot.data() });
             }
             tokio::time::sleep(PAUSE).await;
         }
@@ -293,11 +290,9 @@ impl LocalCluster {
     }
 
     /// The kubeconfig file with an administrator's login for the API servers' TLS ports.
-    ///
-    /// # Errors
-    /// When the cluster was removed.
-    pub fn admin_kubeconfig(&self) -> Result<PathBuf, LocalError> {
-        Ok(self.names()?.data().join("admin.conf"))
+    #[must_use]
+    pub fn admin_kubeconfig(&self) -> PathBuf {
+        self.slot.data().join("admin.conf")
     }
 
     /// The URLs of the API servers' plain (non-TLS) ports, separated by commas as in `MINIPOD_SERVER`. These ports
@@ -328,11 +323,9 @@ impl LocalCluster {
     }
 
     /// The cluster's number, names and directories.
-    ///
-    /// # Errors
-    /// When the cluster was removed.
-    pub fn names(&self) -> Result<&Slot, LocalError> {
-        self.slot.as_ref().ok_or(LocalError::Down)
+    #[must_use]
+    pub fn names(&self) -> &Slot {
+        &self.slot
     }
 
     /// A daemon by its name: `etcd`, `apiserver` (or `apiserver-0` and so on if there are several), `scheduler-0`, or a
@@ -351,8 +344,8 @@ impl LocalCluster {
     /// # Errors
     /// When the file that marks the cluster as kept cannot be written.
     pub fn keep(mut self) -> Result<(), LocalError> {
-        let Some(slot) = self.slot.take() else { return Err(LocalError::Down) };
-        slot.keep(&self.server)
+        self.is_owned = false;
+        self.slot.keep(&self.server)
     }
 
     /// Removes the cluster: pods, daemons, network and files.
@@ -364,11 +357,13 @@ impl LocalCluster {
     }
 
     fn take_down(&mut self) -> Result<(), LocalError> {
-        let Some(slot) = self.slot.take() else { return Ok(()) };
+        if !std::mem::take(&mut self.is_owned) {
+            return Ok(());
+        }
         // The other daemons use the etcd, so the etcd gets SIGTERM last. `remove` kills daemons that ignore the signal.
         let (stores, others): (Vec<_>, Vec<_>) = self.daemons.values_mut().partition(|daemon| daemon.is_store());
         others.into_iter().chain(stores).for_each(Daemon::terminate);
-        let removed = remove(&slot);
+        let removed = remove(&self.slot);
         self.daemons.values_mut().for_each(Daemon::reap);
         removed
     }

@@ -92,9 +92,6 @@ pub enum LocalError {
     /// The cluster has no daemon with this name.
     #[error("the cluster has no daemon {0:?}")]
     NoSuchDaemon(String),
-    /// The cluster was removed already.
-    #[error("the cluster is down")]
-    Down,
     /// Some parts of the cluster could not be removed.
     #[error("could not remove everything of the cluster:\n{0}")]
     Remains(String),

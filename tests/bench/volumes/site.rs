@@ -87,7 +87,7 @@ impl Site {
     }
 
     pub fn slot(&self) -> &Slot {
-        self.cluster.local.names().expect("the cluster is up")
+        self.cluster.local.names()
     }
 
     /// A directory on the disk of the nodes, which ends with the cluster.

@@ -79,7 +79,7 @@ pub async fn run_side(side: Side, load: &Load) -> Result<(), String> {
     match side {
         Side::Minipod => {
             let cluster = one_node().await;
-            let login = cluster.local.admin_kubeconfig().map_err(|error| error.to_string())?;
+            let login = cluster.local.admin_kubeconfig();
             let rest = Rest::to(&Target::read(&login)?)?;
             with_logs_on_failure(&login, measure::run(&rest, load, MINIPOD_DAEMONS)).await
         }

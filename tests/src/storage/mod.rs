@@ -50,7 +50,7 @@ impl Drop for TestDriver {
 impl TestDriver {
     /// Creates the CSIDriver, and begins to attach volumes.
     pub async fn install(cluster: &Cluster) -> TestDriver {
-        let state = cluster.local.names().expect("the cluster is up").data().join("storage");
+        let state = cluster.local.names().data().join("storage");
         fs::create_dir_all(state.join("data-inline")).expect("created");
         let driver = format!(
             "{{apiVersion: storage.k8s.io/v1, kind: CSIDriver, metadata: {{name: {DRIVER}}}, spec: {{\

@@ -113,7 +113,7 @@ pub fn ingress(name: &str, host: &str) -> String {
 /// The address of the node with this position in the cluster's options.
 #[must_use]
 pub fn node_ip(cluster: &Cluster, index: usize) -> Ipv4Addr {
-    cluster.local.names().expect("the cluster is up").node_ip(index)
+    cluster.local.names().node_ip(index)
 }
 
 /// A free address of the nodes' network.
@@ -127,7 +127,7 @@ pub fn free_address(cluster: &Cluster, last: u8) -> Ipv4Addr {
 #[must_use]
 pub fn holders(cluster: &Cluster, address: Ipv4Addr) -> Vec<usize> {
     let has = |index: &usize| {
-        let netns = cluster.local.names().expect("the cluster is up").netns(*index);
+        let netns = cluster.local.names().netns(*index);
         let shown = Command::new("ip").args(["-n", &netns, "-4", "-o", "address"]).output().expect("ip starts");
         text(&shown.stdout).contains(&format!(" {address}/32 "))
     };

@@ -205,7 +205,7 @@ impl Run {
     }
 
     pub fn slot(&self) -> &Slot {
-        self.cluster.local.names().expect("the cluster is up")
+        self.cluster.local.names()
     }
 
     pub fn client(&self) -> &Client {

@@ -28,7 +28,7 @@ async fn a_backup_leaves_a_sleeping_pod_frozen_and_a_waking_pod_running() {
     let _destination = Destination::create(&user, "a");
     web.until_asleep(&cluster).await;
     let name = minipod_proto::claims::directory_name("default", "web", &claim(&cluster, "web").await.copy_id());
-    let dir = cluster.local.names().expect("the cluster is up").node_data_dir(0).join("claims").join(name);
+    let dir = cluster.local.names().node_data_dir(0).join("claims").join(name);
     let ticks = || dir.join("ticks").metadata().expect("the pod has written").len();
 
     let asleep = ticks();

@@ -88,7 +88,7 @@ async fn a_standby_claim_has_a_size_and_tells_its_state() {
         }
     }
     admin.until_says("volume list", &[&node, other_node(&node), "24", "128Mi"]).await;
-    let target = Target::read(&cluster.local.admin_kubeconfig().expect("a login")).expect("a server");
+    let target = Target::read(&cluster.local.admin_kubeconfig()).expect("a server");
     let api = Rest::to(&target).expect("a connection");
     let page = format!("/api/v1/nodes/{node}/proxy/metrics");
     wait::until("the claim's size in the node's metrics", || async {
@@ -100,7 +100,7 @@ async fn a_standby_claim_has_a_size_and_tells_its_state() {
     .await;
 
     // As after a restore of the store, a node without claims has a directory that the record does not know.
-    let other_dir = cluster.local.names().expect("the cluster is up").node_data_dir((node == "node-a").into());
+    let other_dir = cluster.local.names().node_data_dir((node == "node-a").into());
     let newer = format!("claims/default_files_3.{}", claim(&cluster, "files").await.uid());
     cluster.local.daemon(other_node(&node)).expect("it runs").kill();
     std::fs::create_dir(other_dir.join(&newer)).expect("made");
@@ -120,7 +120,7 @@ async fn a_standby_claim_has_a_size_and_tells_its_state() {
 
     admin.ok("delete pod/files pvc/files");
     cluster.leaves_nothing(&pod).await;
-    let names = cluster.local.names().expect("the cluster is up");
+    let names = cluster.local.names();
     for index in 0..2 {
         let disks = names.node_data_dir(index).join("claims/.disks");
         wait::blocking("the deleted claim's disks to go", || {
@@ -143,7 +143,7 @@ async fn a_promotion_waits_for_the_agent_that_has_the_copy() {
     admin.until_says("events --for pvc/files", &["VolumeResizeFailed"]).await;
     cluster.delete_completely("files").await;
     let lost = node_of(&cluster, "files").await;
-    let standby_dir = cluster.local.names().expect("the cluster is up").node_data_dir((lost == "node-a").into());
+    let standby_dir = cluster.local.names().node_data_dir((lost == "node-a").into());
     until_standby_has(&cluster, "files", now_ms()).await;
     let stalled = StalledDisk::at(standby_dir.join("claims/.disks").join(claim(&cluster, "files").await.uid()));
     admin.until_says("events --for pvc/files", &["StandbyOld", "much older"]).await;

@@ -41,7 +41,7 @@ const DENIED: &str = "cannot";
 
 /// Makes an account with a role in the namespace `shop`, as docs/access.md does.
 fn member(cluster: &Cluster, destination: &Destination, role: &str) -> User {
-    let login = cluster.local.admin_kubeconfig().expect("the cluster is up");
+    let login = cluster.local.admin_kubeconfig();
     let admin = User::admin(cluster).in_namespace("shop").with_login(&login);
     admin.ok(&format!("create serviceaccount {role}"));
     admin.ok(&format!("create rolebinding {role} --clusterrole={role} --serviceaccount=shop:{role}"));
@@ -137,7 +137,7 @@ async fn restores_leave_two_copies_and_name_a_missing_image(cluster: &Cluster, r
     let all_done = ["Succeeded"; 4].join(" ");
     bank.until_says("get volumerestores -o 'jsonpath={.items[*].status.phase}'", &[&all_done]).await;
     assert_has(&bank.ok("get volumerestores -o jsonpath={.items}"), &["lacks image minipod.local/absent"]);
-    let claims = cluster.local.names().expect("the cluster is up").node_data_dir(0).join("claims");
+    let claims = cluster.local.names().node_data_dir(0).join("claims");
     let names = fs::read_dir(claims).expect("listed").flatten().map(|entry| entry.file_name());
     assert_eq!(names.filter(|name| name.to_string_lossy().contains("bank_copy_")).count(), 3);
 }

@@ -28,7 +28,7 @@ pub struct User {
 impl User {
     /// The cluster's administrator, in the namespace `default`.
     pub fn admin(cluster: &Cluster) -> User {
-        let logs = cluster.local.names().expect("the cluster is up").data();
+        let logs = cluster.local.names().data();
         let environment = cluster.local.options().environment.clone();
         User {
             server: cluster.local.server().to_owned(),

@@ -40,7 +40,7 @@ async fn a_whole_cluster_comes_back_on_other_machines() {
     let admin = User::admin(&new);
     let shop = admin.in_namespace("shop");
     let snapshot = destination.beside("backup.db");
-    let store = new.local.names().expect("the cluster is up").data().join("restored");
+    let store = new.local.names().data().join("restored");
     let own_words = [
         ("backup.db", snapshot.display().to_string()),
         ("password.txt", password_file.display().to_string()),
@@ -105,7 +105,7 @@ fn commands_of_the_manual(section: &str) -> impl Iterator<Item = &'static str> {
 async fn start_on_store(cluster: &mut Cluster, store: &Path) {
     assert_eq!(cluster.local.options().store, Store::Embedded, "`store restore` makes an embedded store");
     let admin = User::admin(cluster);
-    let names = cluster.local.names().expect("the cluster is up");
+    let names = cluster.local.names();
     let node_data = names.node_data_dir(0);
     cluster.local.power_off("new").expect("switched off");
     fs::remove_dir_all(node_data).expect("the node forgets its first cluster");

@@ -61,7 +61,7 @@ impl Pebble {
         life: Duration,
         nameserver: impl Fn(&mut Pebble, Ipv4Addr),
     ) -> Pebble {
-        let address = cluster.local.names().expect("the cluster is up").gateway();
+        let address = cluster.local.names().gateway();
         let dir = tempfile::tempdir().expect("a directory");
         let mut pebble = Pebble { processes: Vec::new(), dir, directory: format!("https://{address}:14000/dir") };
         let home = shell.output_of(&format!(
@@ -198,7 +198,7 @@ async fn the_commands_for_a_home_bring_one_wildcard_for_two_namespaces() {
     let cluster = Cluster::start_with(Options { environment, ..Options::new(bin_dir(), nodes) }).await;
     let shell = Shell::new(&cluster);
     let pebble = Pebble::start_with(&cluster, &shell, Duration::from_secs(86_400), Pebble::run_knot);
-    let nameserver = format!("{}:14053", cluster.local.names().expect("the cluster is up").gateway());
+    let nameserver = format!("{}:14053", cluster.local.names().gateway());
     shell.output_of(&format!("cp root.crt {}", authorities.path().display()));
     shell.save("tsig-key", "hmac-sha256:minipod:b25seSBmb3IgdGhlIHRlc3Rz\n");
     shell.output_of("minictl gateway set acme-ca=@https.crt acme-dns-wait=0");

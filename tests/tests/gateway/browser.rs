@@ -29,7 +29,7 @@ async fn chromium_logs_in_loads_a_page_over_http2_and_holds_a_websocket() {
     }
 
     // The end of `unshare` ends all processes of the browser.
-    let netns = cluster.local.names().expect("the cluster is up").netns(0);
+    let netns = cluster.local.names().netns(0);
     let said = shell.output_of(&format!(
         r#": >log; unshare --net --pid --mount-proc --kill-child sh chromium.sh {netns} >log 2>&1 &
            trap 'kill -9 $!; cat log >&2' EXIT

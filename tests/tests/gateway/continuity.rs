@@ -48,7 +48,7 @@ async fn none_of_100_000_requests_fails() {
     cluster.create_all(&ingress("web", HOST)).await;
     let node = node_ip(&cluster, 0);
     until_answer(node, HOST, "/", "200 version 1");
-    let client = cluster.local.names().expect("the cluster is up").gateway();
+    let client = cluster.local.names().gateway();
     assert_eq!(until_answer(of_gateway, HOST, "/", "200"), format!("200 version 1 for {client}"));
     // The gateway starts again when it gets the node's ports after the Gateway's.
     let first = wait::blocking("one gateway", || match gateway_pids(&cluster, 0)[..] {

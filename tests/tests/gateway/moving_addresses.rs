@@ -19,7 +19,7 @@ fn balancer(name: &str, more: &str) -> String {
 }
 
 fn voters(cluster: &Cluster, index: usize) -> Vec<kernel::Process> {
-    let dir = cluster.local.names().expect("the cluster is up").node_run_dir(index).join("addresses");
+    let dir = cluster.local.names().node_run_dir(index).join("addresses");
     kernel::processes_with_argument(&dir.to_string_lossy())
 }
 
@@ -50,7 +50,7 @@ async fn addresses_outlast_their_machines() {
     cluster.until_said(&["get", "ingress", "web"], &of_gateway.to_string()).await;
 
     // All three have the port 80. Only the gateway tells the pod about its client.
-    let client = cluster.local.names().expect("the cluster is up").gateway();
+    let client = cluster.local.names().gateway();
     let all_answer = || {
         assert_eq!(until_answer(first, "any", "/", "200"), "200 version 1 for");
         assert_eq!(until_answer(local, "any", "/peer", "200"), format!("200 {client}"));

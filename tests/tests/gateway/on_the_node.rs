@@ -40,7 +40,7 @@ fn has_ports(ports: &[i32]) -> impl Fn(Option<&NodeGateway>) -> bool {
 async fn the_gateway_runs_without_root_and_only_while_there_are_routes() {
     let cluster = Cluster::start(&[("node-a", "1Gi"), ("node-b", "1Gi")]).await;
     let shell = Shell::new(&cluster);
-    let names = cluster.local.names().expect("the cluster is up");
+    let names = cluster.local.names();
     let (node, dir) = (node_ip(&cluster, 0), names.node_run_dir(0).join("gateway"));
     let is_absent = || gateway_pids(&cluster, 0).is_empty() && !dir.exists() && TcpStream::connect((node, 80)).is_err();
     start_web(&shell);

@@ -25,7 +25,7 @@ pub fn start_web(shell: &Shell) {
 
 /// Listens at a port of a node, as another program of that machine would.
 pub fn listen_on_node(cluster: &Cluster, index: usize, port: u16) -> TcpListener {
-    let netns = File::open(cluster.local.names().expect("the cluster is up").netns_path(index)).expect("the node");
+    let netns = File::open(cluster.local.names().netns_path(index)).expect("the node");
     let inside = std::thread::spawn(move || {
         setns(netns, CloneFlags::CLONE_NEWNET).expect("the thread enters the namespace");
         TcpListener::bind(("0.0.0.0", port)).expect("the port is free")
@@ -35,7 +35,7 @@ pub fn listen_on_node(cluster: &Cluster, index: usize, port: u16) -> TcpListener
 
 /// The process ids of a node's gateways. A former gateway runs until its connections have ended.
 pub fn gateway_pids(cluster: &Cluster, index: usize) -> Vec<u32> {
-    let dir = cluster.local.names().expect("the cluster is up").node_run_dir(index).join("gateway");
+    let dir = cluster.local.names().node_run_dir(index).join("gateway");
     kernel::processes_with_argument(&format!("--serve-gateway {}", dir.display()))
         .iter()
         .map(|process| process.pid)

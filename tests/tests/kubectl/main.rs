@@ -74,7 +74,7 @@ impl Shell {
         shell
             .env("PATH", format!("{}:{}:{path}", clients().display(), bin_dir().display()))
             .env("HOME", self.home.path());
-        shell.env("KUBECONFIG", self.cluster.local.admin_kubeconfig().expect("a login"));
+        shell.env("KUBECONFIG", self.cluster.local.admin_kubeconfig());
         shell.env("MINIPOD_SERVER", self.cluster.local.server());
         shell.env("PORT", self.ports[0].to_string()).env("OTHER_PORT", self.ports[1].to_string());
         let output = shell.stdin(Stdio::null()).output().expect("run bash");

@@ -19,7 +19,7 @@ impl Shell {
         for (name, original) in [
             ("deploy", Path::new(env!("CARGO_MANIFEST_DIR")).join("../deploy")),
             ("target/images", image("toolbox").with_file_name("")),
-            ("admin.conf", cluster.local.admin_kubeconfig().expect("the cluster is up")),
+            ("admin.conf", cluster.local.admin_kubeconfig()),
         ] {
             symlink(original, home.path().join(name)).expect("a link");
         }

@@ -70,7 +70,7 @@ async fn a_volume_lives_as_long_as_the_helper(cluster: &Cluster) {
     sidecar.release("container: {args: [v2]}").await;
     assert_eq!(team.exec("a", "helper", &format!("cat /own/{FILE}")).await, "42");
 
-    let pods = cluster.local.names().expect("the cluster is up").node_data_dir(0).join("pods");
+    let pods = cluster.local.names().node_data_dir(0).join("pods");
     let is_on_node = || !kernel::remains(FILE, &[&pods]).is_empty();
     assert!(is_on_node());
     sidecar.delete().await;
@@ -84,7 +84,7 @@ async fn a_host_port_moves(cluster: &Cluster) {
     const SERVE: &str = "command: [sh, -c, 'trap exit TERM; echo $0 >/tmp/index.html; httpd -f -h /tmp & wait']";
     let team = Team::new(cluster, "port").await;
     let port = |number: u16| format!("ports: [{{containerPort: 80, hostPort: {number}}}]");
-    let node = cluster.local.names().expect("the cluster is up").node_ip(0);
+    let node = cluster.local.names().node_ip(0);
     let get = async |port: u16| http_get(SocketAddr::from((node, port)), "/");
     let sidecar = team.add_sidecar(&format!("handover: Overlap, container: {{{SERVE}, {}}}", port(8001))).await;
     team.add_pod("a", "", "").await;

@@ -23,7 +23,7 @@ use minipod_tests::registry::Registry;
 async fn start_with_registry(start_registry: fn(SocketAddr) -> Registry) -> (Cluster, Registry) {
     let (port, nodes) = (free_port(), ["a", "b"].map(|name| NodeOptions::with_memory(name, "1Gi")).into());
     let cluster = Cluster::start_with(Options { registry_port: Some(port), ..Options::new(bin_dir(), nodes) }).await;
-    let registry = start_registry((cluster.local.names().expect("the cluster is up").gateway(), port).into());
+    let registry = start_registry((cluster.local.names().gateway(), port).into());
     (cluster, registry)
 }
 

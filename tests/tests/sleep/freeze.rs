@@ -111,7 +111,7 @@ async fn a_frozen_pod_wakes_for_all_who_may_use_it() {
 
     // A firewall that loads its rules again deletes the table that would wake the pod.
     web.until_asleep(&cluster).await;
-    let netns = cluster.local.names().expect("the cluster is up").netns(0);
+    let netns = cluster.local.names().netns(0);
     let nft = format!("PATH=/usr/sbin:$PATH; ip netns exec {netns} nft");
     shell.output_of(&format!("{nft} list tables | grep _sleep | sed 's/^/delete /' | ({nft} -f -)"));
     until_running(dir.path()).await;

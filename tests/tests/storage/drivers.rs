@@ -116,7 +116,7 @@ async fn a_driver_that_fails_hangs_or_lies_holds_up_only_its_pod() {
 
     // An administrator unmounts the volume. The next container must not get the empty mount point.
     let uid = cluster.pod("fails").await.expect("the pod").uid().to_owned();
-    let data_dir = cluster.local.names().expect("the cluster is up").node_data_dir(0);
+    let data_dir = cluster.local.names().node_data_dir(0);
     nix::mount::umount(&data_dir.join("pods").join(&uid).join("volumes/data")).expect("unmounted");
     shell(&cluster, "fails", "touch /first-run").await;
     kernel::kill(kernel::containers(&uid)["app"].pid);

@@ -39,7 +39,7 @@ pub async fn bad_manifests(run: &mut Run) {
     large.data.insert("more".to_owned(), "x".repeat(10 << 20));
     let refused = run.client().create(large).await.map(drop);
     assert!(matches!(refused, Err(ClientError::TooLarge { .. } | ClientError::Invalid { .. })), "{refused:?}");
-    let target = Target::read(&run.cluster.local.admin_kubeconfig().expect("the cluster is up")).expect("a login");
+    let target = Target::read(&run.cluster.local.admin_kubeconfig()).expect("a login");
     // In protobuf, each byte 0x7b opens a group within the one before.
     let (noise, nested) = (std::iter::repeat_with(|| run.rng.u8(..)).take(100_000).collect(), vec![0x7b; 1 << 20]);
     for request in [noise, nested] {
@@ -56,7 +56,7 @@ pub async fn bad_manifests(run: &mut Run) {
 pub async fn many_connections(run: &mut Run) {
     minipod_component_base::open_file_limit::raise_open_files();
     // The kubeconfig file names the first server.
-    let target = Target::read(&run.cluster.local.admin_kubeconfig().expect("the cluster is up")).expect("a login");
+    let target = Target::read(&run.cluster.local.admin_kubeconfig()).expect("a login");
     let address = run.client_of(&run.servers[0]).servers().trim_start_matches("https://").to_owned();
 
     let mut unread = Vec::new();

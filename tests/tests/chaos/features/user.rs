@@ -24,7 +24,7 @@ pub struct User {
 
 impl User {
     pub fn of(run: &Run) -> User {
-        let kubeconfig = run.cluster.local.admin_kubeconfig().expect("the cluster is up");
+        let kubeconfig = run.cluster.local.admin_kubeconfig();
         User {
             server: run.cluster.local.server().to_owned(),
             kubeconfig,
