@@ -53,18 +53,17 @@ const KEY_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The service Identities.
 pub struct IdentitiesApi {
-    chain: Arc<WriteChain>,
-    pki: PkiSlot,
-    own: Identity,
-    members: Members,
+    /// Checks and stores writes.
+    pub chain: Arc<WriteChain>,
+    /// The cluster's CA, once this API server has it.
+    pub pki: PkiSlot,
+    /// The identity of this API server.
+    pub own: Identity,
+    /// The members of the store.
+    pub members: Members,
 }
 
 impl IdentitiesApi {
-    /// Makes the service. `own` is the identity of this API server.
-    pub fn new(chain: Arc<WriteChain>, pki: PkiSlot, own: Identity, members: Members) -> Self {
-        IdentitiesApi { chain, pki, own, members }
-    }
-
     fn pki(&self) -> Result<Arc<Pki>, Status> {
         self.pki.get().ok_or_else(|| Status::unavailable("this API server does not have the cluster's CA yet"))
     }

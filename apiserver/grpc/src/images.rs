@@ -35,16 +35,13 @@ const LIST_TIMEOUT: Duration = Duration::from_secs(15);
 
 /// The service Images.
 pub struct ImagesApi {
-    registry: Arc<Registry>,
-    tunnels: Arc<Tunnels>,
+    /// The cluster's objects.
+    pub registry: Arc<Registry>,
+    /// Requests reach the agents through these.
+    pub tunnels: Arc<Tunnels>,
 }
 
 impl ImagesApi {
-    /// Makes the service. Its requests reach the agents through `tunnels`.
-    pub fn new(registry: Arc<Registry>, tunnels: Arc<Tunnels>) -> ImagesApi {
-        ImagesApi { registry, tunnels }
-    }
-
     /// Returns the nodes in `wanted`, which must exist but need not be ready. If `wanted` is empty, returns all ready
     /// nodes.
     fn ready_nodes(&self, wanted: &[String]) -> Result<Vec<String>, ApiError> {

@@ -37,16 +37,12 @@ type PieceSender = mpsc::Sender<Result<StorePiece, Status>>;
 
 /// The service Inspections.
 pub struct InspectionsApi {
-    registry: Arc<Registry>,
-    members: Members,
-    tunnels: Arc<Tunnels>,
-}
-
-impl InspectionsApi {
-    /// Makes the service. Its requests reach the agents through `tunnels`.
-    pub fn new(registry: Arc<Registry>, members: Members, tunnels: Arc<Tunnels>) -> InspectionsApi {
-        InspectionsApi { registry, members, tunnels }
-    }
+    /// The cluster's objects.
+    pub registry: Arc<Registry>,
+    /// The members of the store.
+    pub members: Members,
+    /// Requests reach the agents through these.
+    pub tunnels: Arc<Tunnels>,
 }
 
 type StoreStream = ReceiverStream<Result<StorePiece, Status>>;

@@ -30,16 +30,13 @@ const ATTACH_POLL: Duration = Duration::from_millis(100);
 
 /// The service NodeVolumes.
 pub struct NodeVolumesApi {
-    chain: Arc<WriteChain>,
-    identities: Arc<IdentitiesApi>,
+    /// Checks and stores writes.
+    pub chain: Arc<WriteChain>,
+    /// The service that issues credentials.
+    pub identities: Arc<IdentitiesApi>,
 }
 
 impl NodeVolumesApi {
-    /// Makes the service.
-    pub fn new(chain: Arc<WriteChain>, identities: Arc<IdentitiesApi>) -> NodeVolumesApi {
-        NodeVolumesApi { chain, identities }
-    }
-
     /// Reads a pod of the node and describes its volume. The cache has all earlier writes afterwards, such as a detach
     /// that has begun before the node reported the volume as in use.
     async fn find(&self, node: &str, name: &PodVolumeName) -> Result<(Pod, Described), Status> {

@@ -32,14 +32,8 @@ const ACCEPT_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The service NodeAccess.
 pub struct NodeAccessApi {
-    tunnels: Arc<Tunnels>,
-}
-
-impl NodeAccessApi {
-    /// Makes the service. Its requests reach the agents through `tunnels`.
-    pub fn new(tunnels: Arc<Tunnels>) -> NodeAccessApi {
-        NodeAccessApi { tunnels }
-    }
+    /// Requests reach the agents through these.
+    pub tunnels: Arc<Tunnels>,
 }
 
 grpc_service! {
@@ -62,18 +56,17 @@ impl NodeAccessApi {
 
 /// The service Nodes.
 pub struct NodesApi {
-    registrar: Registrar,
-    access: Arc<Access>,
-    shared: Arc<Shared>,
-    tunnels: Arc<Tunnels>,
+    /// Registers the nodes.
+    pub registrar: Registrar,
+    /// Decides what a caller may do.
+    pub access: Arc<Access>,
+    /// What all sessions share.
+    pub shared: Arc<Shared>,
+    /// Requests reach the agents through these.
+    pub tunnels: Arc<Tunnels>,
 }
 
 impl NodesApi {
-    /// Makes the service.
-    pub fn new(registrar: Registrar, access: Arc<Access>, shared: Arc<Shared>, tunnels: Arc<Tunnels>) -> NodesApi {
-        NodesApi { registrar, access, shared, tunnels }
-    }
-
     /// Begins a session.
     ///
     /// # Errors

@@ -50,16 +50,13 @@ pub type EventStream = ReceiverStream<Result<EncodedEvent, Status>>;
 
 /// The service Objects.
 pub struct ObjectsApi {
-    registry: Arc<Registry>,
-    chain: Arc<WriteChain>,
+    /// The cluster's objects.
+    pub registry: Arc<Registry>,
+    /// Checks and stores writes.
+    pub chain: Arc<WriteChain>,
 }
 
 impl ObjectsApi {
-    /// Makes the service.
-    pub fn new(registry: Arc<Registry>, chain: Arc<WriteChain>) -> ObjectsApi {
-        ObjectsApi { registry, chain }
-    }
-
     /// Updates one part of an object: its spec, its status or its ephemeral containers.
     async fn update_part(
         &self,

@@ -35,15 +35,11 @@ const MESSAGE_LIMIT: usize = 1_024;
 
 /// The service Scheduling.
 pub struct SchedulingApi {
-    chain: Arc<WriteChain>,
+    /// Checks and stores writes.
+    pub chain: Arc<WriteChain>,
 }
 
 impl SchedulingApi {
-    /// Makes the service.
-    pub fn new(chain: Arc<WriteChain>) -> SchedulingApi {
-        SchedulingApi { chain }
-    }
-
     /// Deletes the victim of a preemption. Returns `false` if the pod is gone or is already being deleted.
     async fn delete_victim(&self, user: &User, victim: &Victim, message: &str) -> Result<bool, ApiError> {
         let key = keys::object_key(Kind::Pod, &victim.namespace, &victim.pod)?;

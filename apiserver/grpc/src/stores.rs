@@ -17,15 +17,10 @@ use tonic::{Request, Response, Status};
 /// The services Stores and StoreAdmin.
 #[derive(Clone)]
 pub struct StoresApi {
-    registry: Arc<Registry>,
-    members: Members,
-}
-
-impl StoresApi {
-    /// Makes the service.
-    pub fn new(registry: Arc<Registry>, members: Members) -> StoresApi {
-        StoresApi { registry, members }
-    }
+    /// The cluster's objects.
+    pub registry: Arc<Registry>,
+    /// The members of the store.
+    pub members: Members,
 }
 
 grpc_service! {

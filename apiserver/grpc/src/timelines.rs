@@ -25,16 +25,13 @@ const NODE_TIMEOUT: Duration = Duration::from_secs(8);
 
 /// The service Timelines.
 pub struct TimelinesApi {
-    registry: Arc<Registry>,
-    tunnels: Arc<Tunnels>,
+    /// The cluster's objects.
+    pub registry: Arc<Registry>,
+    /// Requests reach the agents through these.
+    pub tunnels: Arc<Tunnels>,
 }
 
 impl TimelinesApi {
-    /// Makes the service. Its requests reach the agents through `tunnels`.
-    pub fn new(registry: Arc<Registry>, tunnels: Arc<Tunnels>) -> TimelinesApi {
-        TimelinesApi { registry, tunnels }
-    }
-
     /// Asks the agent about its `records` of a pod. `answer_in` finds the answer in a frame. The error is a sentence
     /// for the user.
     async fn ask<T: Default>(

@@ -10,15 +10,10 @@ use tonic::{Request, Response, Status};
 
 /// The service Usage.
 pub struct UsageApi {
-    registry: Arc<Registry>,
-    tunnels: Arc<Tunnels>,
-}
-
-impl UsageApi {
-    /// Makes the service. Its requests reach the agents through `tunnels`.
-    pub fn new(registry: Arc<Registry>, tunnels: Arc<Tunnels>) -> UsageApi {
-        UsageApi { registry, tunnels }
-    }
+    /// The cluster's objects.
+    pub registry: Arc<Registry>,
+    /// Requests reach the agents through these.
+    pub tunnels: Arc<Tunnels>,
 }
 
 grpc_service! {

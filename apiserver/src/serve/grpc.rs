@@ -108,12 +108,14 @@ pub fn services(
     let registry = || Arc::clone(&parts.registry);
     let tunnels = || Arc::clone(&parts.tunnels);
     let chain = || Arc::clone(&parts.chain);
-    let objects = Arc::new(ObjectsApi::new(registry(), chain()));
-    let scheduling = SchedulingApi::new(chain());
+    let objects = Arc::new(ObjectsApi { registry: registry(), chain: chain() });
+    let scheduling = SchedulingApi { chain: chain() };
     let explaining = ExplainingApi::new(chain());
     let pod_access = PodAccessApi(PodStreams::new(chain(), tunnels()));
-    let images = ImagesApi::new(registry(), tunnels());
-    let stores = StoresApi::new(registry(), parts.members.clone());
+    let images = ImagesApi { registry: registry(), tunnels: tunnels() };
+    let stores = StoresApi { registry: registry(), members: parts.members.clone() };
+    let gateway = GatewayApi { chain: chain(), tunnels: tunnels(), tables: parts.gateway.subscribe() };
+    let inspections = InspectionsApi { registry: registry(), members: parts.members.clone(), tunnels: tunnels() };
     let reflection = tonic_reflection::server::Builder::configure()
         .register_encoded_file_descriptor_set(FILE_DESCRIPTOR_SET)
         .register_encoded_file_descriptor_set(tonic_health::pb::FILE_DESCRIPTOR_SET);
@@ -128,22 +130,23 @@ pub fn services(
     services.add_service(PodAccessServer::new(pod_access).max_decoding_message_size(REQUEST_LIMIT_BYTES));
     services.add_service(ImagesServer::new(images).max_decoding_message_size(REQUEST_LIMIT_BYTES));
     services.add_service(NodeImagesServer::new(NodeImagesApi(registry())));
-    services.add_service(TimelinesServer::new(TimelinesApi::new(registry(), tunnels())));
-    services.add_service(UsageServer::new(UsageApi::new(registry(), tunnels())));
-    services.add_service(GatewayServer::new(GatewayApi::new(chain(), tunnels(), parts.gateway.subscribe())));
+    services.add_service(TimelinesServer::new(TimelinesApi { registry: registry(), tunnels: tunnels() }));
+    services.add_service(UsageServer::new(UsageApi { registry: registry(), tunnels: tunnels() }));
+    services.add_service(GatewayServer::new(gateway));
     services.add_service(NodePagesServer::new(NodePagesApi(Arc::clone(&parts.chain.access))));
     services.add_service(ClaimDataServer::new(ClaimDataApi(Arc::clone(&parts.claim_data))));
     services.add_service(BackupCareServer::new(ClaimDataApi(Arc::clone(&parts.claim_data))));
     services.add_service(WorkloadsServer::new(WorkloadsApi(registry())));
     services.add_service(VersionsServer::new(VersionsApi));
-    services.add_service(NodeAccessServer::new(NodeAccessApi::new(tunnels())));
+    services.add_service(NodeAccessServer::new(NodeAccessApi { tunnels: tunnels() }));
     services.add_service(StoresServer::new(stores.clone())).add_service(StoreAdminServer::new(stores));
-    services.add_service(InspectionsServer::new(InspectionsApi::new(registry(), parts.members.clone(), tunnels())));
+    services.add_service(InspectionsServer::new(inspections));
     services.add_service(ClusterKeysServer::new(ClusterKeysApi(Arc::clone(&parts.keeper))));
     let own = parts.sessions.identity().clone();
-    let identities = Arc::new(IdentitiesApi::new(chain(), parts.pki.clone(), own, parts.members.clone()));
+    let identities =
+        Arc::new(IdentitiesApi { chain: chain(), pki: parts.pki.clone(), own, members: parts.members.clone() });
     services.add_service(IdentitiesServer::from_arc(Arc::clone(&identities)));
-    services.add_service(NodeVolumesServer::new(NodeVolumesApi::new(chain(), identities)));
+    services.add_service(NodeVolumesServer::new(NodeVolumesApi { chain: chain(), identities }));
     // A server with a replicated embedded store receives relayed requests at the store's peer address instead.
     if !matches!(config.store, StoreAt::Replica(_)) {
         let relays = RelayApi::new(tunnels(), parts.pki.clone());
@@ -169,5 +172,6 @@ fn nodes(parts: &Parts, shared: session::Shared) -> NodesApi {
     let heartbeat = (shared.grace / 3).min(Duration::from_secs(5));
     let heartbeat_ms = i64::try_from(heartbeat.as_millis()).unwrap_or(5_000);
     let registrar = Registrar::new(Arc::clone(&parts.chain), Arc::clone(&parts.sessions), heartbeat_ms);
-    NodesApi::new(registrar, Arc::clone(&parts.chain.access), Arc::new(shared), Arc::clone(&parts.tunnels))
+    let (access, tunnels) = (Arc::clone(&parts.chain.access), Arc::clone(&parts.tunnels));
+    NodesApi { registrar, access, shared: Arc::new(shared), tunnels }
 }

@@ -264,7 +264,7 @@ async fn serve(
 impl Parts {
     /// Starts the work that only the leader performs, and the setup that its controllers wait for.
     fn start_leading(&self, config: &Config, shutdown: &Shutdown) {
-        let usage = UsageApi::new(Arc::clone(&self.registry), Arc::clone(&self.tunnels));
+        let usage = UsageApi { registry: Arc::clone(&self.registry), tunnels: Arc::clone(&self.tunnels) };
         let controllers = Controllers::new(
             Arc::clone(&self.chain),
             usage,

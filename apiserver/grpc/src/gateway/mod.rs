@@ -25,17 +25,15 @@ use tonic::{Request, Response, Status};
 
 /// The service Gateway.
 pub struct GatewayApi {
-    chain: Arc<WriteChain>,
-    tunnels: Arc<Tunnels>,
-    tables: GatewayTables,
+    /// Checks and stores writes.
+    pub chain: Arc<WriteChain>,
+    /// Requests reach the agents through these.
+    pub tunnels: Arc<Tunnels>,
+    /// The newest table of the gateways.
+    pub tables: GatewayTables,
 }
 
 impl GatewayApi {
-    /// Makes the service. Its requests reach the agents through `tunnels`.
-    pub fn new(chain: Arc<WriteChain>, tunnels: Arc<Tunnels>, tables: GatewayTables) -> GatewayApi {
-        GatewayApi { chain, tunnels, tables }
-    }
-
     /// Waits until the cache has all earlier writes, and returns the newest table.
     async fn table(&self) -> Result<Arc<GatewayTable>, Status> {
         self.chain.registry.catch_up().await?;
