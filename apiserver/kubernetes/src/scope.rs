@@ -86,7 +86,7 @@ impl RequestScope {
 
     /// Warns a reader if minipod stores objects of this kind but does not act on them.
     pub fn warn_reader(&self) {
-        notes::add(|notes| notes.warnings.extend(minipod_columns::warning(self.resource.kind())));
+        notes::add(|notes| notes.warnings.extend(self.resource.kind().idle_warning()));
     }
 
     /// Parses a client's JSON into an object. Unknown fields must already be removed. The object gets the namespace of

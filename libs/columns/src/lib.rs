@@ -44,12 +44,6 @@ pub struct Columns<'a> {
     pub api_servers: Option<&'a [String]>,
 }
 
-/// The warning that goes with objects of a kind that minipod only stores.
-#[must_use]
-pub fn warning(kind: Kind) -> Option<String> {
-    kind.idle_warning()
-}
-
 /// The titles of the columns whose cells are numbers in Kubernetes.
 #[must_use]
 pub fn number_columns(kind: Kind) -> &'static [&'static str] {

@@ -297,23 +297,11 @@ impl ClientCertVerifier for ClientCertificates {
     }
 }
 
-/// TLS for a server that speaks HTTP/2 and HTTP/1.1. Clients may show a certificate.
+/// TLS for a server that speaks HTTP/2 and HTTP/1.1. With [`ClientCertificates`], clients may show a certificate.
 ///
 /// # Errors
 /// When the TLS versions cannot be used.
-pub fn server(own: Arc<OwnCertificate>, clients: Arc<ClientCertificates>) -> Result<Arc<ServerConfig>, TlsError> {
-    server_with(own, clients)
-}
-
-/// Like [`server`], but the handshake fails unless the client shows a valid certificate of one of the authorities.
-///
-/// # Errors
-/// When the PEM text has no certificate.
-pub fn strict_server(own: Arc<OwnCertificate>, authorities: &str) -> Result<Arc<ServerConfig>, TlsError> {
-    server_with(own, Arc::clone(&ClientCertificates::of(authorities)?.usual))
-}
-
-fn server_with(own: Arc<OwnCertificate>, clients: Arc<dyn ClientCertVerifier>) -> Result<Arc<ServerConfig>, TlsError> {
+pub fn server(own: Arc<OwnCertificate>, clients: Arc<dyn ClientCertVerifier>) -> Result<Arc<ServerConfig>, TlsError> {
     let config =
         ServerConfig::builder_with_details(provider(), Arc::new(WallClock)).with_safe_default_protocol_versions();
     let config = config.map_err(unusable)?;
@@ -324,6 +312,14 @@ fn server_with(own: Arc<OwnCertificate>, clients: Arc<dyn ClientCertVerifier>) -
     config.send_tls13_tickets = 0;
     config.alpn_protocols = vec![b"h2".to_vec(), b"http/1.1".to_vec()];
     Ok(Arc::new(config))
+}
+
+/// Like [`server`], but the handshake fails unless the client shows a valid certificate of one of the authorities.
+///
+/// # Errors
+/// When the PEM text has no certificate.
+pub fn strict_server(own: Arc<OwnCertificate>, authorities: &str) -> Result<Arc<ServerConfig>, TlsError> {
+    server(own, Arc::clone(&ClientCertificates::of(authorities)?.usual))
 }
 
 // ------------------------------------------------------------------------------------------------------------- clients

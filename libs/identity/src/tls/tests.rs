@@ -106,7 +106,7 @@ fn a_user_may_have_a_certificate_of_version_1() {
     let now = SystemTime::now();
     let [authority, other] = [(); 2].map(|()| Authority::create(now).expect("a CA"));
     let clients = ClientCertificates::of(authority.certificate()).expect("a CA");
-    let server = server(OwnCertificate::new(&issue(&authority, &["server"])).expect("usable"), Arc::clone(&clients));
+    let server = server(OwnCertificate::new(&issue(&authority, &["server"])).expect("usable"), clients.clone());
     let server = server.expect("TLS");
     let show = |own: Arc<OwnCertificate>, version: &'static SupportedProtocolVersion| {
         let config = ClientConfig::builder_with_provider(provider()).with_protocol_versions(&[version]).expect("TLS");
