@@ -21,25 +21,36 @@ use crate::tasks::writes::write_unless_changed;
 /// Time limit for a node's answer.
 const NODE_TIMEOUT: Duration = Duration::from_secs(30);
 
+/// How this server learns about the directories of a node.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Reach {
+    /// The Node object does not exist.
+    Gone,
+    /// The node is silent, or its agent is too old to tell.
+    CannotTell,
+    /// The agent has its session here, and answers.
+    Ask,
+}
+
 impl DirectoryController {
     /// Checks these claims of a node. Returns whether all of them are settled: none had to change, and none waits for
-    /// something that only another check would notice. `known` holds for all claims of a node that cannot be asked.
+    /// something that only another check would notice.
     ///
     /// # Errors
     /// When the node does not answer, or a claim cannot be written.
-    pub async fn check(
-        &self,
-        node: &str,
-        known: Option<DirectoryFinding<'_>>,
-        entries: &[Arc<CachedObject>],
-    ) -> Result<bool, ApiError> {
+    pub async fn check(&self, node: &str, reach: Reach, entries: &[Arc<CachedObject>]) -> Result<bool, ApiError> {
         let all: Vec<&PersistentVolumeClaim> = entries.iter().filter_map(|entry| entry.object.as_claim()).collect();
         let users = self.users(node, &all);
-        let paths = if known.is_none() { self.ask(node).await? } else { BTreeMap::new() };
+        let paths = if reach == Reach::Ask { self.ask(node).await? } else { BTreeMap::new() };
         let mut is_settled = true;
         for claim in all {
-            let present = paths.get(&claim.copy_id()).map(|path| DirectoryFinding::Present(path));
-            let finding = known.or(present).unwrap_or(DirectoryFinding::Missing);
+            let finding = match reach {
+                Reach::Gone => DirectoryFinding::NodeGone,
+                Reach::CannotTell => DirectoryFinding::CannotTell,
+                Reach::Ask => paths
+                    .get(&claim.copy_id())
+                    .map_or(DirectoryFinding::Missing, |path| DirectoryFinding::Present(path)),
+            };
             // The node may just have removed the directory, as the deletion demands.
             if finding == DirectoryFinding::Missing && claim.meta().deletion_timestamp.is_some() {
                 continue;

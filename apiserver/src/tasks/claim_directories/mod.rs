@@ -34,7 +34,7 @@ use minipod_proto::{
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 
-use self::decide::DirectoryFinding;
+use self::check::Reach;
 use crate::controller_manager::{Controller, ObjectChange, TaskOutcome, TaskQueue};
 
 /// Changes within this time cause only one check of their node.
@@ -130,15 +130,15 @@ impl Controller for DirectoryController {
             return Ok(TaskOutcome::DONE);
         }
         let claims = cache.claims_on(node);
-        let known = match facts {
+        let reach = match facts {
             _ if claims.is_empty() => return Ok(TaskOutcome::DONE),
-            None => Some(DirectoryFinding::NodeGone),
-            Some(facts) if facts.is_silent => Some(DirectoryFinding::CannotTell),
+            None => Reach::Gone,
+            Some(facts) if facts.is_silent => Reach::CannotTell,
             Some(_) if !is_here => return Ok(TaskOutcome::DONE),
-            Some(facts) if facts.lists_directories => None,
-            Some(_) => Some(DirectoryFinding::CannotTell),
+            Some(facts) if facts.lists_directories => Reach::Ask,
+            Some(_) => Reach::CannotTell,
         };
-        let is_settled = self.check(node, known, &claims).await?;
+        let is_settled = self.check(node, reach, &claims).await?;
         Ok(TaskOutcome::again_after(if is_settled { SETTLED_PAUSE } else { UNSETTLED_PAUSE }))
     }
 }
