@@ -23,6 +23,7 @@ use minipod_proto::{
 use tokio::sync::SetOnce;
 
 use super::{Controller, ObjectChange, TaskOutcome, TaskQueue, built_in};
+use crate::tasks::retry::retry;
 
 /// Records the objects whose owners the garbage collector must ignore, and creates the [`built_in`] objects.
 pub(crate) struct SetupController {
@@ -45,7 +46,7 @@ impl Controller for SetupController {
     type Key = SetupTask;
 
     const NAME: &'static str = "setup";
-    const WARNING: Option<&'static str> = Some("the built-in objects are not complete yet");
+    const WARNING: Option<&'static str> = Some("the deleted Service kubernetes is not back yet");
 
     fn follows(kind: Kind) -> bool {
         kind == Kind::Service
@@ -72,7 +73,7 @@ impl Controller for SetupController {
 
     async fn reconcile(&self, task: &SetupTask, _: Option<String>) -> Result<TaskOutcome, ApiError> {
         if *task == SetupTask::Everything {
-            set_up(&self.chain, self.started).await?;
+            set_up(&self.chain, self.started).await;
             // Only the first call sets the value.
             let _ = self.is_done.set(());
         } else if let Some(service) = built_in::api_service() {
@@ -82,24 +83,34 @@ impl Controller for SetupController {
     }
 }
 
-/// A built-in object that cannot be written is an error only while the store is unavailable.
-async fn set_up(chain: &WriteChain, started: Time) -> Result<(), ApiError> {
+/// Repeats each step by itself. The queue's pauses would be too long, because all workloads wait for the setup.
+async fn set_up(chain: &WriteChain, started: Time) {
     let registry = &chain.registry;
-    note_old_dependents(registry, started).await?;
-    delete_outdated_api_service(chain).await?;
-    let services = registry.settings.known().await?.services;
+    retry("the controllers wait for the store", || note_old_dependents(registry, started)).await;
+    retry("the address of the Service kubernetes is not checked yet", || delete_outdated_api_service(chain)).await;
+    let services = registry.settings.until(|_| true).await.services;
+    let create = |object: Object| async move {
+        persist(registry, &object.key(), || create_unless_cached(chain, object.clone())).await;
+    };
     // The registry joins writes of the same moment into one transaction.
-    let creations = built_in::objects(services).into_iter().map(|object| create_unless_cached(chain, object));
-    let mut results = join_all(creations).await;
-    results.push(update_service_cidr(registry, services).await);
-    for error in results.into_iter().filter_map(Result::err) {
-        // The controllers must not wait for space in the store, because it may be their deletions that free it.
-        if matches!(error, ApiError::Store(_) | ApiError::Unavailable(_)) && registry.space.trouble().is_none() {
-            return Err(error);
+    join_all(built_in::objects(services).into_iter().map(create)).await;
+    persist(registry, "the ServiceCIDR", || update_service_cidr(registry, services)).await;
+}
+
+/// Repeats the write of a built-in object while the store is unavailable, and gives up after any other error.
+async fn persist<F: Future<Output = Result<(), ApiError>>>(registry: &Registry, object: &str, write: impl Fn() -> F) {
+    // The controllers must not wait for space in the store, because it may be their deletions that free it.
+    let attempt = || async {
+        match write().await {
+            Err(error @ (ApiError::Store(_) | ApiError::Unavailable(_))) if registry.space.trouble().is_none() => {
+                Err(error)
+            }
+            result => Ok(result),
         }
-        tracing::debug!(%error, "a built-in object is missing, or not up to date");
+    };
+    if let Err(error) = retry("a built-in object waits for the store", attempt).await {
+        tracing::debug!(object, %error, "a built-in object is missing, or not up to date");
     }
-    Ok(())
 }
 
 async fn create_unless_cached(chain: &WriteChain, object: Object) -> Result<(), ApiError> {

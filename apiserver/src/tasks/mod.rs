@@ -63,7 +63,7 @@ pub mod network;
 pub mod pki;
 pub mod policies;
 pub mod refused_nodes;
-mod retry;
+pub(crate) mod retry;
 pub mod roles;
 pub mod routes;
 pub mod settings;

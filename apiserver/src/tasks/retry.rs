@@ -15,7 +15,7 @@ const LONGEST_PAUSE: Duration = Duration::from_secs(1);
 const QUIET_START: Duration = Duration::from_secs(1);
 
 /// Repeats an attempt until it succeeds. Logs `warning` with each error that differs from the last logged one.
-pub(super) async fn retry<T, E, F>(warning: &str, attempt: impl Fn() -> F) -> T
+pub(crate) async fn retry<T, E, F>(warning: &str, attempt: impl Fn() -> F) -> T
 where
     E: Display,
     F: Future<Output = Result<T, E>>,
