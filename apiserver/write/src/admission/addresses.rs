@@ -40,7 +40,8 @@ pub async fn assign(
         let port = stored.health_check_node_port;
         let is_unchecked = port != 0 && !service_traffic::has_traffic_mark(old.meta());
         if is_unchecked && spec.health_check_node_port == port && gets_health_port(new.meta(), spec) {
-            drop_unusable_health_port(registry, spec, &mut exposure, &before).await?;
+            drop_unusable_health_port(registry, spec, &exposure, &before).await?;
+            exposure = Exposure::with_spec(new.maybe_without_text(), spec);
         }
     }
     notes::add(|notes| notes.warnings.extend(service_traffic::warnings(new.meta(), &content)));
@@ -67,7 +68,7 @@ pub async fn assign(
 async fn drop_unusable_health_port(
     registry: &Registry,
     spec: &mut ServiceSpec,
-    exposure: &mut Exposure,
+    exposure: &Exposure,
     own: &BTreeSet<String>,
 ) -> Result<(), ApiError> {
     let port = spec.health_check_node_port;
@@ -80,8 +81,6 @@ async fn drop_unusable_health_port(
     };
     notes::add(|notes| notes.warnings.push(format!("{why}; the Service gets another port")));
     spec.health_check_node_port = 0;
-    // The health port comes last. A `nodePort` before it may have the same number.
-    exposure.node_ports.pop_if(|last| i64::try_from(last.number) == Ok(port));
     Ok(())
 }
 
