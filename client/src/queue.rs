@@ -219,6 +219,7 @@ impl<K: Clone + Eq + Hash> Core<K> {
 
     fn finish(&mut self, key: &K, outcome: Outcome, now: Instant) {
         let Some(entry) = self.entries.remove(key) else { return };
+        // The back-off has left with the entry, and only a failure puts it back.
         match outcome {
             Outcome::Done => {}
             Outcome::Again(wait) => self.add(key.clone(), now + wait),

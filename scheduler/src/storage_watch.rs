@@ -6,7 +6,7 @@ use minipod_proto::v1::{Document, Object, ObjectMeta};
 use minipod_proto::{Kind, Resource};
 use minipod_volume_binding::Inventory;
 
-/// A document of the kind at `INDEX` in [`Kind::ALL`]. A reflector takes the kind from the type.
+/// A document of the kind whose discriminant is `INDEX`. A reflector takes the kind from the type.
 #[derive(Clone, PartialEq, prost::Message)]
 pub(crate) struct Watched<const INDEX: usize> {
     #[prost(message, required, tag = "1")]
@@ -85,6 +85,9 @@ impl<const INDEX: usize> TryFrom<Object> for Watched<INDEX> {
     type Error = Object;
 
     fn try_from(object: Object) -> Result<Self, Object> {
+        if object.kind_of() != Some(Self::KIND) {
+            return Err(object);
+        }
         Document::try_from(object).map(|document| Watched { document })
     }
 }
