@@ -191,10 +191,25 @@ impl Cluster {
         for _ in 0..100_000 {
             let now_ms = self.now.unix_ms();
             self.due.extend(self.timers.extract_if(.., |_, time| time.unix_ms() <= now_ms).map(|(task, _)| task));
-            let Some(task) = self.due.pop_first() else { return self };
+            let Some(task) = self.due.pop_first() else {
+                self.assert_nothing_waits_in_vain();
+                return self;
+            };
             self.step(task);
         }
         panic!("the controllers do not come to rest: {:?}", self.due);
+    }
+
+    /// A plan with writes must follow from a change or a timer. Otherwise its object would hang until a user edits it.
+    fn assert_nothing_waits_in_vain(&self) {
+        for kind in crate::triggers::CONTROLLED {
+            let tasks =
+                self.objects.list(kind, "").into_iter().map(|object| ControllerTask::Control(kind, object.key()));
+            for task in tasks.filter(|task| !self.timers.contains_key(task)) {
+                let writes = crate::plan(&task, &self.context()).writes;
+                assert!(writes.is_empty(), "nothing triggers {task:?}, which would write {writes:?}");
+            }
+        }
     }
 
     fn step(&mut self, task: ControllerTask) {

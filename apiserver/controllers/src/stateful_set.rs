@@ -518,6 +518,24 @@ mod tests {
     }
 
     #[test]
+    fn a_set_shrinks_and_grows_with_each_policy_for_its_claims() {
+        for (scaled, deleted, left) in [
+            ("Retain", "Retain", "d-a-0 d-a-1"),
+            ("Retain", "Delete", "d-a-0 d-a-1"),
+            ("Delete", "Retain", "d-a-0"),
+            ("Delete", "Delete", "d-a-0"),
+        ] {
+            let policy = format!("{{whenScaled: {scaled}, whenDeleted: {deleted}}}");
+            let claims = "volumeClaimTemplates: [{metadata: {name: d}, spec: {accessModes: [ReadWriteOnce]}}]";
+            let spec = format!("{{replicas: 2, persistentVolumeClaimRetentionPolicy: {policy}, {claims}, {TEMPLATE}}}");
+            let mut cluster = Cluster::with(&format!("kind: StatefulSet\nmetadata: {{name: a}}\nspec: {spec}"));
+            cluster.set_phase("", "Ready").set_phase("", "Ready").patch("StatefulSet a", "spec: {replicas: 1}");
+            assert_eq!([cluster.names("Pod"), cluster.names("PersistentVolumeClaim")], ["a-0", left], "{policy}");
+            assert_eq!(cluster.patch("StatefulSet a", "spec: {replicas: 2}").names("Pod"), "a-0 a-1", "{policy}");
+        }
+    }
+
+    #[test]
     fn the_set_takes_control_of_a_claim_that_it_only_owns() {
         let claims = "persistentVolumeClaimRetentionPolicy: {whenDeleted: Delete}, volumeClaimTemplates: \
                       [{metadata: {name: d}, spec: {accessModes: [ReadWriteOnce], \

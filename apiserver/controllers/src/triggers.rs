@@ -19,7 +19,7 @@ use crate::{
 };
 
 /// The kinds that have a controller.
-const CONTROLLED: [Kind; 12] = [
+pub(crate) const CONTROLLED: [Kind; 12] = [
     Kind::ReplicaSet,
     Kind::ReplicationController,
     Kind::Deployment,
@@ -85,8 +85,9 @@ impl Triggers {
         match kind {
             Kind::Namespace => tasks.extend(all(Kind::ClusterSidecar, "")),
             Kind::Endpoints => tasks.push(ControllerTask::Control(Kind::Service, object.key())),
-            // The name of a StatefulSet's claim is `TEMPLATE-SET-NUMBER`.
-            Kind::PersistentVolumeClaim if after.is_none() => {
+            // A StatefulSet waits for the new owners of its claims, which may be pods. The name of such a claim is
+            // `TEMPLATE-SET-NUMBER`.
+            Kind::PersistentVolumeClaim if after.is_none() || owners(before) != owners(after) => {
                 let stem = object.meta().name.rsplit_once('-').unwrap_or_default().0;
                 let names = stem.match_indices('-').map(|(position, _)| &stem[position + 1..]);
                 let sets = names.filter_map(|name| view.get(Kind::StatefulSet, &format!("{namespace}/{name}")));
@@ -159,6 +160,10 @@ fn selector_of(view: &dyn ClusterView, kind: Kind, key: &str) -> Option<LabelSel
     }
 }
 
+fn owners(state: Option<&Object>) -> &[OwnerReference] {
+    state.map_or(&[], |state| &state.meta().owner_references)
+}
+
 /// Adds the tasks of the garbage collector.
 fn collect(
     view: &dyn ClusterView,
@@ -167,9 +172,6 @@ fn collect(
     tasks: &mut Vec<ControllerTask>,
 ) {
     let Some(object) = after.or(before) else { return };
-    fn owners(state: Option<&Object>) -> &[OwnerReference] {
-        state.map_or(&[], |state| &state.meta().owner_references)
-    }
     let waits = |state: Option<&Object>| {
         state.is_some_and(|state| collector::waits(state, FOREGROUND) || collector::waits(state, ORPHAN))
     };
