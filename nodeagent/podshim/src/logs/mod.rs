@@ -26,6 +26,7 @@ use std::sync::atomic::{AtomicU8, AtomicU64, Ordering};
 use minipod_podshim::protocol::LogSpec;
 use nix::errno::Errno;
 use nix::fcntl::OFlag;
+use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
 use nix::sys::epoll::{Epoll, EpollCreateFlags, EpollEvent, EpollFlags, EpollTimeout};
 use nix::unistd::pipe2;
 
@@ -270,12 +271,17 @@ impl Thread {
             for event in events.iter().take(count) {
                 match event.data() {
                     // The main thread closes its end of the pipe only when the supervisor exits.
-                    NEW_TASKS if !self.receive_message() => return,
+                    NEW_TASKS if self.has_message() && !self.receive_message() => return,
                     NEW_TASKS => {}
                     data => self.serve(data, event.events().contains(EpollFlags::EPOLLHUP)),
                 }
             }
         }
+    }
+
+    /// Whether [`Thread::receive_message`] would return at once.
+    fn has_message(&self) -> bool {
+        poll(&mut [PollFd::new(self.new.as_fd(), PollFlags::POLLIN)], PollTimeout::ZERO) == Ok(1)
     }
 
     /// Receives a message from the main thread. Returns false if the main thread has closed the pipe.
@@ -332,15 +338,19 @@ impl Thread {
 
     fn serve(&mut self, data: u64, hung_up: bool) {
         let (slot, number) = ((data >> 1) as usize, (data & 1) as usize);
+        let source = self.slots.get(slot).and_then(|task| task.as_ref()?.streams.get(number)?.pipe.as_ref());
+        let Some(read) = source.map(|mut pipe| pipe.read(&mut self.input)) else { return };
+        // A user may have attached just before this output was written, so the user's taps must be added first.
+        while self.has_message() && self.receive_message() {}
         let Some(entry) = self.slots.get_mut(slot) else { return };
         let Some(task) = entry else { return };
         let Task { sink, streams, progress, .. } = task.as_mut();
         let Some(stream) = streams.get_mut(number) else { return };
-        let Some(pipe) = &mut stream.pipe else { return };
+        let Some(pipe) = &stream.pipe else { return };
         if hung_up {
             progress.open.fetch_and(!(1 << number), Ordering::Relaxed);
         }
-        match pipe.read(&mut self.input) {
+        match read {
             // Another process may have read the data.
             Err(error) if matches!(error.kind(), io::ErrorKind::Interrupted | io::ErrorKind::WouldBlock) => {}
             Ok(count) if count > 0 => {
@@ -352,7 +362,7 @@ impl Thread {
             // The end of the stream. A terminal reports it as an error.
             _ => {
                 self.lines.finish(stream.name, &mut stream.carry, sink);
-                let _ = self.epoll.delete(&*pipe);
+                let _ = self.epoll.delete(pipe);
                 progress.open.fetch_and(!(1 << number), Ordering::Relaxed);
                 stream.pipe = None;
                 stream.taps = [const { None }; MAX_TAPS];
@@ -384,6 +394,25 @@ mod tests {
         let (a, b) = (pipe2(OFlag::O_CLOEXEC).expect("pipe").0, pipe2(OFlag::O_CLOEXEC).expect("pipe").0);
         let opened = Task::open(1, &LogSpec { path, ..LogSpec::default() }, Some([a, b]));
         assert_eq!(opened.expect_err("a link").raw_os_error(), Some(libc::ELOOP));
+    }
+
+    #[test]
+    fn a_tap_gets_all_output_that_comes_after_it() {
+        let dir = tempfile::tempdir().expect("tempdir");
+        let spec = LogSpec { path: dir.path().join("log").to_string_lossy().into_owned(), ..LogSpec::default() };
+        let (mut logger, pipe) = (Logger::start().expect("start"), || pipe2(OFlag::O_CLOEXEC).expect("pipe"));
+        for id in 0..500 {
+            let ((from_container, out), (from_tap, tap)) = (pipe(), pipe());
+            logger.add(Task::open(id, &spec, Some([from_container, pipe().0])).expect("open")).expect("add");
+            let mut out = File::from(out);
+            out.write_all(b"before\n").expect("write");
+            logger.tap(id, [tap, pipe().1]).expect("tap");
+            out.write_all(b"after\n").expect("write");
+            drop(out);
+            let seen = io::read_to_string(File::from(from_tap)).expect("read");
+            assert!(seen.ends_with("after\n"), "task {id}: {seen:?}");
+            while logger.next_done().is_some() {}
+        }
     }
 
     #[test]
