@@ -60,7 +60,7 @@ pub struct NodesApi {
     pub registrar: Registrar,
     /// Decides what a caller may do.
     pub access: Arc<Access>,
-    /// What all sessions share.
+    /// The state that all sessions share.
     pub shared: Arc<Shared>,
     /// Requests reach the agents through these.
     pub tunnels: Arc<Tunnels>,

@@ -252,8 +252,8 @@ impl Registry {
         Err(ApiError::Stale { kind, key: key.to_owned(), detail })
     }
 
-    /// Makes one attempt to write an object. After a conflict, [`CommitOutcome::Lost`] lists the current values in the order
-    /// of the guards: the object, `extra`, the ledger.
+    /// Makes one attempt to write an object. After a conflict, [`CommitOutcome::Lost`] lists the current values in the
+    /// order of the guards: the object, `extra`, the ledger.
     async fn write(
         &self,
         kind: Kind,
