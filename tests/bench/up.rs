@@ -12,7 +12,8 @@ const RUNS: usize = 10;
 const FIRST_POD: &str = "run first --image=minipod.local/busybox --image-pull-policy=IfNotPresent -- sleep 1000";
 
 /// Starts and removes a cluster `RUNS` times. Prints the median time until the cluster is ready, and the median and the
-/// maximum time until the first pod is ready. All times count from the start of `minictl up`.
+/// maximum time until the first pod is ready. All times count from the start of `minictl up`. Then it measures
+/// clusters without nodes.
 pub fn run() -> Result<(), String> {
     let name = format!("bench-{}", std::process::id());
     let (mut ready_ms, mut first_pod_ms) = (Vec::new(), Vec::new());
@@ -26,6 +27,14 @@ pub fn run() -> Result<(), String> {
         minictl("", &format!("down {name}"))?;
         ran?;
     }
+    let mut no_nodes_ms = Vec::new();
+    for _ in 0..RUNS {
+        let start = Instant::now();
+        minictl("", &format!("up --no-nodes --name {name}"))?;
+        no_nodes_ms.push(millis(start.elapsed()));
+        minictl("", &format!("down {name}"))?;
+    }
+    figure("no_nodes_ready_ms", percentile(&mut no_nodes_ms, 50));
     figure("ready_ms", percentile(&mut ready_ms, 50));
     figure("first_pod_ms", percentile(&mut first_pod_ms, 50));
     figure("first_pod_max_ms", percentile(&mut first_pod_ms, 100));

@@ -19,6 +19,7 @@ mod lost_claims;
 mod lost_nodes;
 mod manual;
 mod nfs;
+mod no_nodes;
 mod node_pages;
 mod recovery;
 mod replicas;

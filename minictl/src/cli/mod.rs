@@ -160,7 +160,7 @@ enum Command {
     Store(store::StoreCommand),
     /// Check that the API, the store and the nodes' kernels agree. It changes nothing.
     Check(check::CheckArgs),
-    /// Start a cluster on this machine (needs root) and leave it running.
+    /// Start a cluster on this machine and leave it running (needs root, except with --no-nodes).
     Up(up::UpArgs),
     /// End clusters that `up` or `demo --keep` has left running on this machine.
     Down(down::DownArgs),

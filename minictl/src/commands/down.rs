@@ -26,6 +26,9 @@ pub struct DownArgs {
 /// of crashed ones.
 pub fn run(options: &DownArgs) -> Result<(), CliError> {
     let known = local::clusters();
+    if known.is_empty() && local::has_clusters_of_root() {
+        return Err(CliError::usage("the clusters of this machine belong to root", "run this command with sudo"));
+    }
     if !options.clusters.is_empty() {
         // Finds all clusters first: if one name is wrong, no cluster ends.
         let mut named: Vec<&KnownCluster> =

@@ -3,14 +3,15 @@
 use std::path::{Path, PathBuf};
 
 use clap::Args;
-use minipod_client::Client;
+use minipod_client::{Client, KUBECONFIG_VARIABLE, SERVER_VARIABLE};
+use minipod_identity::rbac::shell_quote;
 use minipod_proto::node_pages::KUBELET_PORT;
 use minipod_proto::v1::ImageLoadStart;
 
 use super::image;
 use crate::built_in;
 use crate::console::{print, print_note, print_stderr};
-use crate::error::CliError;
+use crate::error::{CliError, KUBECTL_VARIABLE};
 use crate::local::{self, LocalCluster, NodeOptions, Options, SitePorts, Store};
 
 /// The resources of a node if the user names none.
@@ -31,6 +32,10 @@ pub struct UpArgs {
     /// node-b].
     #[arg(long = "node", value_name = "NODE")]
     pub nodes: Vec<String>,
+    /// Start only the API and its controllers, on 127.0.0.1, for tests of operators and manifests. It needs no root,
+    /// and runs no pod. The output is for the shell's eval.
+    #[arg(long, conflicts_with_all = ["nodes", "images", "keep_data", "kubelet_port", "agent_options"])]
+    pub no_nodes: bool,
     /// Number of API servers. With three or more, any one may fail.
     #[arg(long, default_value_t = 1, value_parser = clap::value_parser!(u8).range(1..=7))]
     pub apiservers: u8,
@@ -84,8 +89,8 @@ fn cluster_name(text: &str) -> Result<String, String> {
 
 /// Starts a cluster and leaves it running.
 pub async fn run(options: &UpArgs) -> Result<(), CliError> {
-    let nodes =
-        if options.nodes.is_empty() { vec!["node-a".to_owned(), "node-b".to_owned()] } else { options.nodes.clone() };
+    let has_default_nodes = options.nodes.is_empty() && !options.no_nodes;
+    let nodes = if has_default_nodes { vec!["node-a".to_owned(), "node-b".to_owned()] } else { options.nodes.clone() };
     let mut agent_options = options.agent_options.clone();
     if options.kubelet_port && !agent_options.iter().any(|option| option.starts_with("--kubelet-listen=")) {
         agent_options.push(format!("--kubelet-listen=0.0.0.0:{KUBELET_PORT}"));
@@ -93,7 +98,8 @@ pub async fn run(options: &UpArgs) -> Result<(), CliError> {
     let cluster = Options {
         name: options.name.clone().or_else(|| options.keep_data.then(|| "default".to_owned())).unwrap_or_default(),
         keeps_data: options.keep_data,
-        has_uplink: !options.isolated,
+        has_uplink: !options.isolated && !options.no_nodes,
+        is_on_loopback: options.no_nodes,
         apiservers: options.apiservers.into(),
         schedulers: options.schedulers,
         store: options.store,
@@ -103,13 +109,16 @@ pub async fn run(options: &UpArgs) -> Result<(), CliError> {
         )
     };
     print_stderr!(
-        "starting: {}, {} API server(s), {} scheduler(s), nodes {}",
+        "starting: {}, {} API server(s), {} scheduler(s), {}",
         if options.store == Store::Etcd { "etcd" } else { "embedded store" },
         options.apiservers,
         options.schedulers,
-        nodes.join(" ")
+        if options.no_nodes { "no nodes".to_owned() } else { format!("nodes {}", nodes.join(" ")) }
     );
     let cluster = until_interrupted(LocalCluster::start(cluster)).await??;
+    if options.no_nodes {
+        return keep_without_nodes(cluster);
+    }
     cluster.warnings().iter().for_each(|warning| print_stderr!("warning: {warning}"));
     let archives = match &options.images {
         Some(dir) => archives_in(dir)?,
@@ -129,11 +138,32 @@ pub async fn run(options: &UpArgs) -> Result<(), CliError> {
     print(&usage)
 }
 
+/// Leaves the cluster running, and prints only lines that a shell can evaluate.
+fn keep_without_nodes(cluster: LocalCluster) -> Result<(), CliError> {
+    let (admin, handle) = (cluster.admin_kubeconfig().display().to_string(), handle(&cluster));
+    let variables = [
+        (KUBECTL_VARIABLE, admin.as_str()),
+        (KUBECONFIG_VARIABLE, &admin),
+        (SERVER_VARIABLE, cluster.server()),
+        ("MINIPOD_CLUSTER", &handle),
+    ];
+    let lines = variables.map(|(name, value)| format!("export {name}={}\n", shell_quote(value))).concat();
+    cluster.keep()?;
+    print_stderr!("the cluster is up, and runs no pods; end it with: minictl down {handle}");
+    print(&lines)
+}
+
+/// The word by which `minictl down` finds the cluster.
+fn handle(cluster: &LocalCluster) -> String {
+    let name = &cluster.options().name;
+    if name.is_empty() { cluster.names().number().to_string() } else { name.clone() }
+}
+
 /// The commands with which the user can use the running cluster and end it. They work even if minictl is not in PATH.
 /// `images` are the names of the images that the nodes have.
 pub fn usage(cluster: &LocalCluster, images: &[String], ports: Option<SitePorts>) -> Result<String, CliError> {
-    let Options { name, has_uplink, bin_dir: programs, .. } = cluster.options();
-    let handle = if name.is_empty() { cluster.names().number().to_string() } else { name.clone() };
+    let Options { has_uplink, bin_dir: programs, .. } = cluster.options();
+    let handle = handle(cluster);
     let mut lines = vec![format!("export MINIPOD_SERVER={}", cluster.server())];
     let own = std::env::current_exe().map_err(CliError::file("find", "this executable"))?;
     let own = if own.ends_with("minipod") { own.with_file_name("minictl") } else { own };

@@ -4,11 +4,11 @@
 //! keeps running without an owning process, as after `minictl up`.
 
 use std::fs::File;
-use std::path::Path;
 
 use super::error::LocalError;
+use super::places::{self, Place};
 use super::remove::remove;
-use super::slot::{RUN, SLOTS, Slot, clusters, make_dir, saved_file};
+use super::slot::{SLOTS, Slot, clusters, make_dir, saved_file};
 
 /// Lock file for assigning names, so that two clusters never get the same name.
 const NAMES_LOCK: &str = "names.lock";
@@ -18,17 +18,14 @@ const NAMES_LOCK: &str = "names.lock";
 /// number or name.
 ///
 /// # Errors
-/// When no number is free, another cluster has the name, minictl does not run as root, or the directories cannot be
-/// created.
+/// When no number is free, another cluster has the name, or the directories cannot be created.
 pub(super) fn claim(name: &str) -> Result<Slot, LocalError> {
-    if !rustix::process::geteuid().is_root() {
-        return Err(LocalError::NotRoot);
-    }
     if name.is_empty() {
         return claim_number();
     }
-    let path = Path::new(RUN).join(NAMES_LOCK);
-    make_dir(Path::new(RUN))?;
+    places::prepare()?;
+    let path = Place::Run.path().join(NAMES_LOCK);
+    make_dir(&Place::Run.path())?;
     let lock = File::options().create(true).truncate(false).write(true).open(&path);
     let locked = lock.and_then(|lock| lock.lock().map(|()| lock));
     let _names = locked.map_err(LocalError::file("lock", path))?;

@@ -7,14 +7,15 @@ use std::time::{Duration, Instant};
 
 use minipod_client::{Client, ClientError, Credentials, Options as ClientOptions, Query};
 use minipod_identity::user::{MASTERS, NODES, SCHEDULER, User};
-use minipod_proto::Resource;
 use minipod_proto::v1::Node;
+use minipod_proto::{Kind, Resource};
 
 use super::claim::claim;
 use super::error::LocalError;
 use super::logins::{self, Logins};
 use super::network;
 use super::options::{Options, Store};
+use super::places;
 use super::process::{self, Daemon, Launch};
 use super::remove::{power_off, remove};
 use super::saved::Saved;
@@ -27,6 +28,13 @@ use super::uplink::{self, Nameservers};
 const START_TIMEOUT: Duration = Duration::from_secs(180);
 /// The pause between two checks of the nodes' readiness.
 const PAUSE: Duration = Duration::from_millis(20);
+/// An object of each task that fills a new cluster: its kind, namespace and name.
+const FIRST_OBJECTS: [(Kind, &str, &str); 4] = [
+    (Kind::Service, "default", "kubernetes"),
+    (Kind::ServiceAccount, "default", "default"),
+    (Kind::ConfigMap, "default", "kube-root-ca.crt"),
+    (Kind::ClusterRole, "", "view"),
+];
 
 /// A running cluster. Dropping this value removes the cluster, unless [`keep`](LocalCluster::keep) was called.
 #[derive(Debug)]
@@ -57,8 +65,12 @@ impl LocalCluster {
             Store::Etcd => Some(process::find("etcd").ok_or(LocalError::NotInstalled("etcd", "etcd-server"))?),
             Store::Embedded => None,
         };
+        if !options.is_on_loopback && !places::is_root() {
+            return Err(LocalError::NotRoot);
+        }
         let slot = claim(&options.name)?;
-        let host = |index| options.machine_of_server(index).map_or(slot.gateway(), |machine| slot.node_ip(machine));
+        let own_host = if options.is_on_loopback { Ipv4Addr::LOCALHOST } else { slot.gateway() };
+        let host = |index| options.machine_of_server(index).map_or(own_host, |machine| slot.node_ip(machine));
         let servers = match Saved::read(slot.number()) {
             Some(saved) if saved.shape == options.shape() => saved.servers,
             Some(Saved { name, shape, .. }) => return remove(&slot).and(Err(LocalError::OtherShape { name, shape })),
@@ -80,13 +92,15 @@ impl LocalCluster {
     }
 
     async fn start_all(&mut self, etcd: Option<PathBuf>, servers: &[ServerAddresses]) -> Result<(), LocalError> {
-        network::create(&self.slot, self.options.machines())?;
+        if !self.options.is_on_loopback {
+            network::create(&self.slot, self.options.machines())?;
+        }
         let etcd = etcd.map(|etcd| self.start_etcd(&etcd)).transpose()?;
         let secure = servers.iter().map(ServerAddresses::secure_url).collect();
         let logins = Logins::create(&self.slot.data().join("certs"), &servers::peers(servers), secure)?;
         let admin = self.admin_kubeconfig();
         logins.write(&admin, "admin", MASTERS)?;
-        if self.options.has_servers_apart {
+        if self.options.has_servers_apart || self.options.is_on_loopback {
             self.server = logins.servers().join(",");
             self.client = connect(&self.server, Some(logins::credentials(&admin)?))?;
         }
@@ -254,7 +268,9 @@ impl LocalCluster {
         let start = Instant::now();
         loop {
             self.check_alive()?;
-            let state = match self.unready_nodes().await {
+            let missing =
+                if self.options.is_on_loopback { self.missing_objects().await } else { self.unready_nodes().await };
+            let state = match missing {
                 Ok(missing) if missing.is_empty() => return Ok(()),
                 Ok(missing) => format!("not ready: {}", missing.join(", ")),
                 Err(error) => error.to_string(),
@@ -264,6 +280,18 @@ impl LocalCluster {
             }
             tokio::time::sleep(PAUSE).await;
         }
+    }
+
+    /// Without nodes, the API answers before the cluster has its built-in objects. A test must not see that moment.
+    async fn missing_objects(&self) -> Result<Vec<String>, ClientError> {
+        let mut missing = Vec::new();
+        for (kind, namespace, name) in FIRST_OBJECTS {
+            match self.client.get_object(kind, namespace, name).await {
+                Err(ClientError::NotFound { .. }) => missing.push(format!("{}/{name}", kind.plural())),
+                found => drop(found?),
+            }
+        }
+        Ok(missing)
     }
 
     async fn unready_nodes(&self) -> Result<Vec<String>, ClientError> {
@@ -296,8 +324,8 @@ impl LocalCluster {
     }
 
     /// The URLs of the API servers' plain (non-TLS) ports, separated by commas as in `MINIPOD_SERVER`. These ports
-    /// accept only processes of root. With [`Options::has_servers_apart`] the result has the URLs of the TLS ports
-    /// instead.
+    /// accept only processes of root. With [`Options::has_servers_apart`] or [`Options::is_on_loopback`] the result
+    /// has the URLs of the TLS ports instead.
     #[must_use]
     pub fn server(&self) -> &str {
         &self.server

@@ -18,8 +18,13 @@ pub enum LocalError {
     )]
     NoProgram(PathBuf),
     /// minictl does not run as root.
-    #[error("a cluster on this machine needs root: it makes network namespaces, mounts and cgroups")]
+    #[error(
+        "a cluster on this machine needs root: it makes network namespaces, mounts and cgroups; `minictl up --no-nodes` needs none"
+    )]
     NotRoot,
+    /// The directory for the clusters of a user other than root is not that user's alone.
+    #[error("{}: want a directory of yours with the mode 0700; remove it, or set TMPDIR to another place", .0.display())]
+    NotPrivate(PathBuf),
     /// All cluster numbers are in use.
     #[error("all {0} places for clusters on this machine are taken; end one with: minictl down NUMBER")]
     Full(u8),

@@ -3,7 +3,7 @@
 //!
 //! - [`cluster`] starts the daemons in order, and waits until all nodes are ready. Its options are in [`options`].
 //! - [`claim`] gives the cluster a free number. The cluster's names and addresses in [`slot`] contain this number, so
-//!   they are unique on this machine.
+//!   they are unique on this machine. [`places`] has the directories of root and of other users.
 //! - [`network`] connects the nodes: one bridge, and one veth pair for each node. [`uplink`] lets the nodes reach other
 //!   machines. [`site_ports`] lets a browser on this machine reach the nodes' gateways.
 //! - [`servers`] computes the flags of one or several API servers. [`logins`] makes the certificates of all daemons.
@@ -20,6 +20,7 @@ mod error;
 mod logins;
 mod network;
 mod options;
+mod places;
 mod port;
 mod process;
 mod remove;
@@ -33,6 +34,7 @@ pub use cluster::LocalCluster;
 pub use error::LocalError;
 pub use logins::Logins;
 pub use options::{NodeOptions, Options, Store};
+pub use places::has_clusters_of_root;
 pub use process::{Daemon, Launch};
 pub(crate) use process::{find, find_daemon, run, start_ticks};
 pub(crate) use remove::{CLAIM_DISKS, attached_claim_disks, unmount};

@@ -47,6 +47,9 @@ pub struct Options {
     /// Whether each API server gets its own network namespace and address, as a node does. A test can then cut an API
     /// server off from the network. Only the servers' TLS ports can be reached from this machine then.
     pub has_servers_apart: bool,
+    /// Whether the cluster lives on 127.0.0.1 alone. It then has no nodes and needs no root, and its clients need the
+    /// administrator's login.
+    pub is_on_loopback: bool,
     /// Number of schedulers. They all work at the same time.
     pub schedulers: usize,
     /// The store for the cluster's objects: etcd, or the store that is embedded in the API servers.
@@ -77,6 +80,7 @@ impl Options {
             nodes,
             apiservers: 1,
             has_servers_apart: false,
+            is_on_loopback: false,
             schedulers: 1,
             store: Store::default(),
             apiserver_flags: Vec::new(),

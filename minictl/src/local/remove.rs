@@ -11,7 +11,8 @@ use minipod_fs::mountinfo;
 use rustix::process::Signal;
 
 use super::error::LocalError;
-use super::slot::{DATA, RUN, Slot, saved_file};
+use super::places::{self, Place};
+use super::slot::{Slot, saved_file};
 use super::{network, process, uplink};
 
 /// How long a daemon may take to end after SIGTERM.
@@ -28,10 +29,14 @@ const PAUSE: Duration = Duration::from_millis(10);
 /// [`LocalError::Remains`] with all parts that could not be removed.
 pub fn remove(slot: &Slot) -> Result<(), LocalError> {
     end_daemons(slot);
-    end_pods(&slot.run(), || cgroups(slot));
-    let mut remains = network::remove(slot);
-    remains.extend(uplink::remove(slot).err().map(|error| error.to_string()));
-    remains.extend(remove_cgroups(cgroups(slot)));
+    let mut remains = Vec::new();
+    // Only root's clusters have nodes. For another user, the links and cgroups with this number are not the cluster's.
+    if places::is_root() {
+        end_pods(&slot.run(), || cgroups(slot));
+        remains.extend(network::remove(slot));
+        remains.extend(uplink::remove(slot).err().map(|error| error.to_string()));
+        remains.extend(remove_cgroups(cgroups(slot)));
+    }
     let mounts = unmount(&[slot.run(), slot.data()]);
     if !mounts.is_empty() {
         // Removing the directories would delete the files of a mounted volume.
@@ -75,7 +80,7 @@ pub(super) fn power_off(slot: &Slot, index: usize) -> Result<(), LocalError> {
 /// The same errors as [`remove`].
 pub fn remove_abandoned() -> Result<Vec<u8>, LocalError> {
     let mut removed = Vec::new();
-    for number in Slot::used(RUN) {
+    for number in Place::Run.numbers() {
         if let Some(slot) = Slot::lock(number)? {
             remove(&slot)?;
             removed.push(number);
@@ -108,11 +113,11 @@ pub fn delete_data(number: u8) -> Result<(), LocalError> {
 /// # Errors
 /// As [`remove_one`].
 pub fn remove_all(keeps_data: bool) -> Result<(), LocalError> {
-    for number in [RUN, DATA].into_iter().flat_map(Slot::used) {
+    for number in [Place::Run, Place::Data].into_iter().flat_map(Place::numbers) {
         if keeps_data { remove_one(number)? } else { delete_data(number)? }
     }
-    // Errors are expected: a directory may be missing, and `DATA` may still contain saved data.
-    let _ = (fs::remove_dir_all(RUN), fs::remove_dir(DATA));
+    // Errors are expected: a directory may be missing, or still contain saved data.
+    let _ = (fs::remove_dir_all(Place::Run.path()), fs::remove_dir(Place::Data.path()));
     Ok(())
 }
 

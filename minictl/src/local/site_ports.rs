@@ -21,8 +21,9 @@ use serde::{Deserialize, Serialize};
 use tokio::net::TcpStream;
 
 use super::error::LocalError;
+use super::places::Place;
 use super::process;
-use super::slot::{RUN, Slot};
+use super::slot::Slot;
 
 /// The first argument with which minictl runs as the forwarder. The addresses of the nodes follow.
 pub(crate) const FORWARDER: &str = "forward-to-gateways";
@@ -57,9 +58,9 @@ impl SitePorts {
     /// The ports of the cluster on this machine that has one of these API servers. `servers` has commas between URLs.
     #[must_use]
     pub fn of_cluster(servers: &str) -> Option<SitePorts> {
-        let read = |number: u8| fs::read(Path::new(RUN).join(number.to_string()).join(FILE)).ok();
+        let read = |number: u8| fs::read(Place::Run.of(number).join(FILE)).ok();
         let mut records =
-            Slot::used(RUN).into_iter().filter_map(|it| serde_json::from_slice::<Record>(&read(it)?).ok());
+            Place::Run.numbers().into_iter().filter_map(|it| serde_json::from_slice::<Record>(&read(it)?).ok());
         let is_meant = |own: &String| servers.split(',').any(|server| server.trim().trim_end_matches('/') == own);
         records.find(|record| record.servers.iter().any(is_meant)).map(|record| record.ports)
     }

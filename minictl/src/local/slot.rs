@@ -10,6 +10,7 @@ use std::net::Ipv4Addr;
 use std::path::{Path, PathBuf};
 
 use super::error::LocalError;
+use super::places::{self, Place};
 use super::saved::Saved;
 
 /// Maximum number of clusters on one machine at the same time. The number N of a cluster is part of its addresses:
@@ -20,8 +21,6 @@ pub(super) const SLOTS: u8 = 100;
 const POD_USER_IDS: (u32, u32) = (0x7000_0000, 0x7ffd_ffff);
 /// Number of user ids for each pod in a user namespace.
 const IDS_PER_POD: u32 = 65_536;
-/// Directory for locks, PIDs and sockets. Its path is short because a socket's path has at most 108 bytes (unix(7)).
-pub(super) const RUN: &str = "/run/mp";
 /// The file in a cluster's run directory with the addresses of the cluster's API servers. The file exists only if the
 /// cluster is kept.
 const KEPT_FILE: &str = "kept";
@@ -29,8 +28,6 @@ const KEPT_FILE: &str = "kept";
 const NAME_FILE: &str = "name";
 /// The file in a cluster's run directory with the PID and the start time of each daemon.
 const PROCESSES_FILE: &str = "processes";
-/// Directory for logs, the store, and the nodes' images and volumes.
-pub(super) const DATA: &str = "/var/lib/minipod-local";
 
 /// A cluster's number, and the lock on it. The lock is released when this value is dropped or the process ends.
 #[derive(Debug)]
@@ -43,7 +40,8 @@ pub struct Slot {
 impl Slot {
     /// Locks a number. `None` if another process holds the lock, or is just removing the number's directory.
     pub(super) fn lock(number: u8) -> Result<Option<Slot>, LocalError> {
-        let dir = Path::new(RUN).join(number.to_string());
+        places::prepare()?;
+        let dir = Place::Run.of(number);
         make_dir(&dir)?;
         let path = dir.join("lock");
         let open = File::options().create(true).truncate(false).write(true).open(&path);
@@ -61,14 +59,6 @@ impl Slot {
         Ok(is_same.then_some(Slot { number, _lock: file }))
     }
 
-    /// The cluster numbers that have a directory in `top`, in ascending order. `top` is [`RUN`] or [`DATA`].
-    pub(super) fn used(top: &str) -> Vec<u8> {
-        let entries = fs::read_dir(top).into_iter().flatten().flatten();
-        let mut numbers: Vec<u8> = entries.filter_map(|entry| entry.file_name().to_str()?.parse().ok()).collect();
-        numbers.sort_unstable();
-        numbers
-    }
-
     /// The cluster's number.
     #[must_use]
     pub fn number(&self) -> u8 {
@@ -78,13 +68,13 @@ impl Slot {
     /// The directory for locks, PIDs and sockets.
     #[must_use]
     pub fn run(&self) -> PathBuf {
-        Path::new(RUN).join(self.number.to_string())
+        Place::Run.of(self.number)
     }
 
     /// The directory for logs, the store, and the nodes' images and volumes.
     #[must_use]
     pub fn data(&self) -> PathBuf {
-        Path::new(DATA).join(self.number.to_string())
+        Place::Data.of(self.number)
     }
 
     /// The agent's `--run-dir`.
@@ -243,15 +233,15 @@ impl KnownCluster {
     }
 }
 
-/// All clusters of this machine, sorted by number. This includes those that have ended and keep their data.
+/// All clusters of this user, sorted by number. This includes those that have ended and keep their data.
 #[must_use]
 pub fn clusters() -> Vec<KnownCluster> {
     let known = |number: u8| {
-        let read = |file| fs::read_to_string(Path::new(RUN).join(number.to_string()).join(file)).unwrap_or_default();
+        let read = |file| fs::read_to_string(Place::Run.of(number).join(file)).unwrap_or_default();
         KnownCluster { number, name: read(NAME_FILE), server: read(KEPT_FILE) }
     };
-    let mut all: Vec<KnownCluster> = Slot::used(RUN).into_iter().map(known).collect();
-    for (number, saved) in Slot::used(DATA).into_iter().filter_map(|number| Some((number, Saved::read(number)?))) {
+    let mut all: Vec<KnownCluster> = Place::Run.numbers().into_iter().map(known).collect();
+    for (number, saved) in Place::Data.numbers().into_iter().filter_map(|number| Some((number, Saved::read(number)?))) {
         match all.iter_mut().find(|known| known.number == number) {
             Some(known) => known.name = saved.name,
             None => all.push(KnownCluster { number, name: saved.name, server: String::new() }),
@@ -263,7 +253,7 @@ pub fn clusters() -> Vec<KnownCluster> {
 
 /// The file that marks the data of a cluster as saved, see [`Saved`].
 pub(super) fn saved_file(number: u8) -> PathBuf {
-    Path::new(DATA).join(number.to_string()).join("saved.json")
+    Place::Data.of(number).join("saved.json")
 }
 
 /// The clusters that are kept.

@@ -134,7 +134,8 @@ fn quote_if_needed(text: &str) -> Cow<'_, str> {
 }
 
 /// Quotes the text as one word for a shell. A text with control characters becomes `…`.
-fn shell_quote(text: &str) -> Cow<'_, str> {
+#[must_use]
+pub fn shell_quote(text: &str) -> Cow<'_, str> {
     if is_plain(text) && !text.contains('*') {
         text.into()
     } else if text.contains(char::is_control) {

@@ -30,6 +30,7 @@ mod testing;
 
 pub use aggregate::aggregate;
 pub use defaults::{defaults, external_ips_for_all};
+pub use denial::shell_quote;
 pub use due::due_defaults;
 pub use escalation::Escalation;
 pub use policy::{Decision, PathRequest, Policy, Request};

@@ -1,0 +1,109 @@
+//! The directories of the clusters on this machine. Those of root are fixed. Each other user has a private one.
+
+use std::fs;
+use std::os::unix::fs::{DirBuilderExt as _, MetadataExt as _};
+use std::path::{Path, PathBuf};
+
+use super::error::LocalError;
+
+/// Root's directory for locks, PIDs and sockets. Its path is short because a socket's path has at most 108 bytes
+/// (unix(7)).
+const RUN: &str = "/run/mp";
+/// Root's directory for logs, the store, and the nodes' images and volumes.
+const DATA: &str = "/var/lib/minipod-local";
+
+/// A directory that has one folder for each cluster of this user. The folder's name is the cluster's number.
+#[derive(Debug, Clone, Copy)]
+pub(super) enum Place {
+    /// For locks, PIDs and sockets.
+    Run,
+    /// For logs, the store, and the nodes' images and volumes.
+    Data,
+}
+
+impl Place {
+    pub(super) fn path(self) -> PathBuf {
+        match (self, private_dir()) {
+            (Place::Run, None) => RUN.into(),
+            (Place::Data, None) => DATA.into(),
+            (Place::Run, Some(dir)) => dir.join("run"),
+            (Place::Data, Some(dir)) => dir.join("data"),
+        }
+    }
+
+    /// The folder of one cluster.
+    pub(super) fn of(self, number: u8) -> PathBuf {
+        self.path().join(number.to_string())
+    }
+
+    /// The numbers that have a folder here, in ascending order.
+    pub(super) fn numbers(self) -> Vec<u8> {
+        if private_dir().is_some_and(|dir| !is_private(&dir)) { Vec::new() } else { numbers_in(&self.path()) }
+    }
+}
+
+pub(super) fn is_root() -> bool {
+    rustix::process::geteuid().is_root()
+}
+
+/// Whether root has clusters on this machine, which this user cannot end.
+#[must_use]
+pub fn has_clusters_of_root() -> bool {
+    !is_root() && !numbers_in(Path::new(RUN)).is_empty()
+}
+
+/// Makes the private directory of a user other than root.
+///
+/// # Errors
+/// When it cannot be made, or somebody else could write into it. That person could make `down` end any process of this
+/// user, and read the cluster's keys.
+pub(super) fn prepare() -> Result<(), LocalError> {
+    private_dir().map_or(Ok(()), |dir| make_private(&dir))
+}
+
+/// It is not in the home directory, because many users of CI jobs have none.
+fn private_dir() -> Option<PathBuf> {
+    (!is_root()).then(|| std::env::temp_dir().join(format!("minipod-{}", rustix::process::geteuid().as_raw())))
+}
+
+fn make_private(dir: &Path) -> Result<(), LocalError> {
+    match fs::DirBuilder::new().mode(0o700).create(dir) {
+        Err(error) if error.kind() != std::io::ErrorKind::AlreadyExists => Err(LocalError::file("make", dir)(error)),
+        _ if is_private(dir) => Ok(()),
+        _ => Err(LocalError::NotPrivate(dir.to_owned())),
+    }
+}
+
+fn is_private(dir: &Path) -> bool {
+    let user = rustix::process::geteuid().as_raw();
+    fs::symlink_metadata(dir).is_ok_and(|found| found.is_dir() && found.uid() == user && found.mode() & 0o777 == 0o700)
+}
+
+fn numbers_in(dir: &Path) -> Vec<u8> {
+    let entries = fs::read_dir(dir).into_iter().flatten().flatten();
+    let mut numbers: Vec<u8> = entries.filter_map(|entry| entry.file_name().to_str()?.parse().ok()).collect();
+    numbers.sort_unstable();
+    numbers
+}
+
+#[cfg(test)]
+mod tests {
+    use std::os::unix::fs::{PermissionsExt as _, chown, symlink};
+
+    use super::*;
+
+    #[test]
+    fn a_directory_that_others_control_is_refused() {
+        let top = tempfile::tempdir().expect("a directory");
+        let [own, link, open, foreign] = ["own", "link", "open", "foreign"].map(|name| top.path().join(name));
+        for dir in [&own, &own, &open, &foreign] {
+            make_private(dir).expect("made, or there already");
+        }
+        symlink(&own, &link).expect("a link");
+        fs::set_permissions(&open, fs::Permissions::from_mode(0o770)).expect("a mode");
+        chown(&foreign, Some(4242), None).expect("this test needs root");
+        for dir in [link, open, foreign] {
+            assert!(matches!(make_private(&dir), Err(LocalError::NotPrivate(named)) if named == dir), "{dir:?}");
+        }
+    }
+}

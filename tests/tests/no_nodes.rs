@@ -1,0 +1,49 @@
+//! Runs the script of docs/operator-tests.md as a user without any rights.
+
+use std::fs::{self, Permissions};
+use std::os::unix::fs::PermissionsExt as _;
+use std::os::unix::process::CommandExt as _;
+use std::process::{Command, Stdio};
+
+use minipod_tests::cluster::{bin_dir, text};
+
+const PAGE: &str = include_str!("../../docs/operator-tests.md");
+const USER: u32 = 54_321;
+
+/// Takes the place of the reader's tests.
+const TESTS: &str = r#"
+minictl get serviceaccount/default service/kubernetes -o name
+minictl up 2>&1 | grep -o 'needs root'
+minictl create namespace shop >/dev/null
+minictl create deployment web -n shop --image=web >/dev/null
+until minictl get pods -n shop -o name | grep -q .; do sleep 0.05; done
+minictl delete deployment web -n shop >/dev/null
+while minictl get replicasets,pods -n shop -o name | grep -q .; do sleep 0.05; done
+minictl create configmap left -n shop >/dev/null
+minictl delete namespace shop >/dev/null
+while minictl get namespaces -o name | grep -q shop; do sleep 0.05; done
+"#;
+
+#[test]
+fn a_user_without_root_gets_a_cluster_that_collects_garbage_and_ends_namespaces() {
+    // The user may be unable to enter the checkout. The name tests the quotes of the variables.
+    let dir = tempfile::Builder::new().prefix("it's $here").tempdir().expect("a directory");
+    fs::set_permissions(&dir, Permissions::from_mode(0o1777)).expect("a mode");
+    for program in ["minictl", "minipod-apiserver", "minipod-scheduler"] {
+        let (from, to) = (bin_dir().join(program).canonicalize().expect("built"), dir.path().join(program));
+        fs::hard_link(&from, &to).or_else(|_| fs::copy(&from, &to).map(drop)).expect("a copy");
+    }
+    let script = PAGE.split("```").nth(1).and_then(|block| block.strip_prefix("sh")).expect("a script");
+    let mut shell = Command::new("timeout");
+    shell.args(["90", "bash", "-c", &script.replace("USE_EXISTING_CLUSTER=true go test ./...", TESTS)]);
+    shell.env_clear().env("PATH", format!("{}:/usr/bin:/bin", dir.path().display())).env("TMPDIR", dir.path());
+    let output = shell.uid(USER).gid(USER).current_dir(&dir).stdin(Stdio::null()).output().expect("a shell");
+
+    let printed = text(&output.stdout);
+    assert!(output.status.success(), "{printed}{}", text(&output.stderr));
+    assert_eq!(printed, "serviceaccount/default\nservice/kubernetes\nneeds root\ncluster 0 is down\n");
+    for place in ["run", "data"] {
+        let left = fs::read_dir(dir.path().join(format!("minipod-{USER}/{place}"))).expect("the user's directory");
+        assert_eq!(left.count(), 0, "{place}");
+    }
+}
