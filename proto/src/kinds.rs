@@ -92,7 +92,7 @@ const CUSTOM: Row = Row {
 };
 
 kinds! {
-    64 kinds;
+    66 kinds;
     Pod "pods" "po" "v1" Namespaced Typed All;
     Node "nodes" "no" "v1" Cluster Typed;
     Namespace "namespaces" "ns" "v1" Cluster Typed;
@@ -157,6 +157,8 @@ kinds! {
     BackupDestination "backupdestinations" "" "minipod.dev/v1" Cluster Json;
     BackupPlan "backupplans" "" "minipod.dev/v1" Namespaced Json Status;
     ClusterBackupPlan "clusterbackupplans" "" "minipod.dev/v1" Cluster Json Status;
+    MutatingAdmissionPolicy "mutatingadmissionpolicies" "" "admissionregistration.k8s.io/v1" Cluster Json;
+    MutatingAdmissionPolicyBinding "mutatingadmissionpolicybindings" "" "admissionregistration.k8s.io/v1" Cluster Json;
 }
 
 impl Kind {

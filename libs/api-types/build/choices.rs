@@ -2,7 +2,8 @@
 //! its name, as in `facts.txt`, or the name of its Rust type. A field has the name of its Rust type before it.
 
 /// The kinds that get a type. So do all messages that they contain.
-pub const KINDS: &str = "admissionregistration.v1.MutatingWebhookConfiguration \
+pub const KINDS: &str = "admissionregistration.v1.MutatingAdmissionPolicy \
+    admissionregistration.v1.MutatingAdmissionPolicyBinding admissionregistration.v1.MutatingWebhookConfiguration \
     admissionregistration.v1.ValidatingAdmissionPolicy admissionregistration.v1.ValidatingAdmissionPolicyBinding \
     admissionregistration.v1.ValidatingWebhookConfiguration apiextensions.v1.CustomResourceDefinition \
     apiregistration.v1.APIService apps.v1.ControllerRevision apps.v1.DaemonSet apps.v1.Deployment apps.v1.ReplicaSet \
@@ -15,8 +16,11 @@ pub const KINDS: &str = "admissionregistration.v1.MutatingWebhookConfiguration \
     storage.v1.StorageClass storage.v1.VolumeAttachment storage.v1.VolumeAttributesClass";
 
 /// Messages whose name another message has too, or whose name says too little without its API group.
-pub const TYPE_NAMES: [(&str, &str); 10] = [
+pub const TYPE_NAMES: [(&str, &str); 13] = [
+    ("admissionregistration.v1.ApplyConfiguration", "PolicyApplyConfiguration"),
+    ("admissionregistration.v1.JSONPatch", "PolicyJsonPatch"),
     ("admissionregistration.v1.MutatingWebhook", "AdmissionWebhook"),
+    ("admissionregistration.v1.Mutation", "PolicyMutation"),
     ("admissionregistration.v1.NamedRuleWithOperations", "AdmissionRule"),
     ("admissionregistration.v1.Validation", "PolicyValidation"),
     ("admissionregistration.v1.Variable", "PolicyVariable"),
@@ -78,7 +82,7 @@ pub const REQUIRED: &str = "Deployment.spec DeploymentSpec.replicas HorizontalPo
     ReplicationControllerSpec.replicas StatefulSet.spec StatefulSetSpec.replicas";
 
 /// The name of each enum, its fields, and its words if `facts.txt` lacks them. Other fields with words are strings.
-pub const ENUMS: [(&str, &str, &str); 37] = [
+pub const ENUMS: [(&str, &str, &str); 39] = [
     ("AddressType", "EndpointSlice.addressType", ""),
     (
         "ClaimRetention",
@@ -90,7 +94,12 @@ pub const ENUMS: [(&str, &str, &str); 37] = [
     ("ConcurrencyPolicy", "CronJobSpec.concurrencyPolicy", ""),
     ("DeploymentStrategyType", "DeploymentStrategy.type", ""),
     ("ExitCodesOperator", "PodFailurePolicyOnExitCodesRequirement.operator", ""),
-    ("FailurePolicy", "AdmissionWebhook.failurePolicy ValidatingAdmissionPolicySpec.failurePolicy", ""),
+    (
+        "FailurePolicy",
+        "AdmissionWebhook.failurePolicy MutatingAdmissionPolicySpec.failurePolicy \
+        ValidatingAdmissionPolicySpec.failurePolicy",
+        "",
+    ),
     ("FsGroupPolicy", "CSIDriverSpec.fsGroupPolicy", "File,None,ReadWriteOnceWithFSType"),
     ("IpMode", "LoadBalancerIngress.ipMode", "Proxy,VIP"),
     ("LimitType", "LimitRangeItem.type", "Container,PersistentVolumeClaim,Pod"),
@@ -99,11 +108,13 @@ pub const ENUMS: [(&str, &str, &str); 37] = [
     ("MetricTargetType", "MetricTarget.type", "AverageValue,Utilization,Value"),
     ("NetworkPolicyType", "NetworkPolicySpec.policyTypes", ""),
     ("ParameterNotFoundAction", "ParamRef.parameterNotFoundAction", "Allow,Deny"),
+    ("PatchType", "PolicyMutation.patchType", ""),
     ("PathType", "HTTPIngressPath.pathType", ""),
     ("PersistentVolumePhase", "PersistentVolumeStatus.phase", ""),
     ("PodFailureAction", "PodFailurePolicyRule.action", ""),
     ("PodManagementPolicy", "StatefulSetSpec.podManagementPolicy", ""),
     ("PodReplacementPolicy", "JobSpec.podReplacementPolicy", ""),
+    ("PolicyReinvocation", "MutatingAdmissionPolicySpec.reinvocationPolicy", ""),
     ("Protocol", "ServicePort.protocol EndpointPort.protocol EndpointSubsetPort.protocol", ""),
     ("QuotaScope", "ResourceQuotaSpec.scopes ScopedResourceSelectorRequirement.scopeName", ""),
     ("ReclaimPolicy", "PersistentVolumeSpec.persistentVolumeReclaimPolicy", ""),

@@ -2,6 +2,7 @@
 
 mod choices;
 #[path = "../../kube-schema/build/definitions.rs"]
+#[allow(dead_code, reason = "no type depends on the comments")]
 mod definitions;
 #[path = "../../kube-schema/src/facts.rs"]
 #[allow(dead_code, reason = "no type depends on whether a field is required")]
@@ -18,6 +19,6 @@ fn main() -> Result<(), definitions::Failure> {
     // Cargo runs a build script again whenever one of its sources has changed.
     println!("cargo::rerun-if-changed=build");
     let out = PathBuf::from(env::var("OUT_DIR")?);
-    let model = model::Model::of(&definitions::files(&out)?, include_str!("../../kube-schema/facts.txt"))?;
+    let model = model::Model::of(&definitions::messages(&out)?, include_str!("../../kube-schema/facts.txt"))?;
     Ok(fs::write(out.join("types.rs"), print::all(&model)?)?)
 }

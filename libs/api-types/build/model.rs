@@ -2,10 +2,8 @@
 
 use std::collections::{BTreeMap, HashMap};
 
-use prost_types::{DescriptorProto, FieldDescriptorProto, FileDescriptorProto};
-
 use crate::choices::{AS_JSON, ENUMS, KINDS, OF_PROTO, ONLY_FIELDS, REQUIRED, SAME_TYPE, TYPE_NAMES};
-use crate::definitions::{Failure, shape_and_value};
+use crate::definitions::{Definition, Failure, FieldDefinition};
 use crate::facts::{FieldFacts, name_in_facts, read_facts};
 use crate::json_names::{INLINE, RENAMED};
 
@@ -42,19 +40,14 @@ pub struct Enum {
 }
 
 struct Builder<'a> {
-    messages: HashMap<String, &'a DescriptorProto>,
+    messages: HashMap<&'a str, &'a Definition>,
     facts: HashMap<(&'a str, &'a str), FieldFacts>,
     model: Model,
 }
 
 impl Model {
-    pub fn of(files: &[FileDescriptorProto], facts: &'static str) -> Result<Model, Failure> {
-        let mut messages = HashMap::new();
-        for file in files {
-            for message in &file.message_type {
-                messages.insert(name_in_facts(&format!("{}.{}", file.package(), message.name())).to_owned(), message);
-            }
-        }
+    pub fn of(definitions: &[Definition], facts: &'static str) -> Result<Model, Failure> {
+        let messages = definitions.iter().map(|message| (name_in_facts(&message.name), message)).collect();
         let mut builder = Builder { messages, facts: facts.lines().map(read_facts).collect(), model: Model::default() };
         for kind in KINDS.split_whitespace() {
             builder.add_struct(kind)?;
@@ -85,34 +78,28 @@ impl Builder<'_> {
 
     /// Adds the fields of `source`, which is `owner` or a message that JSON flattens into it.
     fn add_members(&mut self, source: &str, owner: &str, name: &str, members: &mut Vec<Member>) -> Result<(), Failure> {
-        let descriptor = *self.messages.get(source).ok_or_else(|| format!("there is no message {source}"))?;
+        let definition = *self.messages.get(source).ok_or_else(|| format!("there is no message {source}"))?;
         let only = look_up(&ONLY_FIELDS, last_part(source));
-        for field in &descriptor.field {
-            if INLINE.contains(&field.name()) && !field.type_name().is_empty() {
-                self.add_members(name_in_facts(field.type_name()), owner, name, members)?;
-            } else if field.name() != "metadata"
-                && only.is_none_or(|only| only.split(' ').any(|kept| kept == field.name()))
+        for field in &definition.fields {
+            // Only the name of a message has dots.
+            if INLINE.contains(&field.name.as_str()) && field.value.contains('.') {
+                self.add_members(name_in_facts(&field.value), owner, name, members)?;
+            } else if field.name != "metadata" && only.is_none_or(|only| only.split(' ').any(|kept| kept == field.name))
             {
-                members.push(self.member(descriptor, field, owner, name)?);
+                members.push(self.member(field, owner, name)?);
             }
         }
         Ok(())
     }
 
-    fn member(
-        &mut self,
-        descriptor: &DescriptorProto,
-        field: &FieldDescriptorProto,
-        owner: &str,
-        owner_name: &str,
-    ) -> Result<Member, Failure> {
-        let name = look_up(&RENAMED, field.name()).unwrap_or(field.name());
+    fn member(&mut self, field: &FieldDefinition, owner: &str, owner_name: &str) -> Result<Member, Failure> {
+        let name = look_up(&RENAMED, &field.name).unwrap_or(field.name.as_str());
         let path = format!("{owner_name}.{name}");
         let facts = self.facts.get(&(owner, name)).copied().unwrap_or_default();
         let is_needed = REQUIRED.split_whitespace().any(|needed| needed == path);
         // In Go, such a field is a pointer: 0, false or the empty string differs from its absence.
         let is_pointer = facts.keeps_zero && !["0", "false", "\"\""].contains(&facts.default) && !is_needed;
-        let (shape, value) = shape_and_value(descriptor, field);
+        let (shape, value) = (field.shape, field.value.as_str());
         let message = name_in_facts(value);
         let (single, is_optional) = match last_part(value) {
             "string" if let Some(name) = self.add_enum(&path, facts)? => (name.to_owned(), false),

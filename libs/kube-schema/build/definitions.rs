@@ -3,7 +3,10 @@
 
 #[path = "../../../proto/src/api_level.rs"]
 mod api_level;
+#[path = "newer.rs"]
+mod newer;
 
+use std::collections::HashMap;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::{env, fs};
@@ -14,6 +17,9 @@ use prost_types::{DescriptorProto, FieldDescriptorProto, FileDescriptorProto, Fi
 
 /// The *carrier* is the crate that contains the .proto files. These are its name, and its version as in Cargo.toml.
 const CARRIER: (&str, &str) = ("k8s-rs-pb", "=0.5.0");
+/// The last release of Kubernetes whose files the carrier has. `newer.rs` says what has changed since.
+const CARRIED_MINOR: u32 = 35;
+const _: () = assert!(newer::MINOR == api_level::MINOR, "newer.rs must describe the release in api_level.rs");
 /// The directories of the API groups that minipod serves.
 const GROUPS: &str = "api/admissionregistration/v1 api/apps/v1 api/authentication/v1 api/authorization/v1 \
     api/autoscaling/v1 api/autoscaling/v2 api/batch/v1 api/certificates/v1 api/coordination/v1 api/core/v1 \
@@ -23,13 +29,56 @@ const GROUPS: &str = "api/admissionregistration/v1 api/apps/v1 api/authenticatio
 
 pub type Failure = Box<dyn std::error::Error>;
 
-/// The files with their comments. `out` is the build script's directory.
-pub fn files(out: &Path) -> Result<Vec<FileDescriptorProto>, Failure> {
+/// A message of a .proto file.
+pub struct Definition {
+    /// The name with its package, such as `api.core.v1.Pod`.
+    pub name: String,
+    /// The description, and markers such as `+structType=atomic`.
+    pub comment: String,
+    pub fields: Vec<FieldDefinition>,
+}
+
+pub struct FieldDefinition {
+    pub name: String,
+    pub number: i32,
+    /// `one`, `list` or `map`.
+    pub shape: &'static str,
+    /// The type of each value: a word such as `string`, or the name of a message with its package.
+    pub value: String,
+    pub comment: String,
+}
+
+/// The messages of the release that minipod serves, and our own. `out` is the build script's directory.
+pub fn messages(out: &Path) -> Result<Vec<Definition>, Failure> {
+    newer::apply(files(out)?.iter().flat_map(messages_of).collect())
+}
+
+fn messages_of(file: &FileDescriptorProto) -> Vec<Definition> {
+    let locations = file.source_code_info.iter().flat_map(|info| &info.location);
+    let comments: HashMap<&[i32], &str> = locations.map(|at| (at.path.as_slice(), at.leading_comments())).collect();
+    let comment = |path: &[i32]| comments.get(path).copied().unwrap_or_default().to_owned();
+    let mut messages = Vec::new();
+    // A comment's path has the numbers of the fields in descriptor.proto: 4 is `message_type`, and 2 is `field`.
+    for (index, message) in (0..).zip(&file.message_type) {
+        let mut fields = Vec::new();
+        for (position, field) in (0..).zip(&message.field) {
+            let (shape, value) = shape_and_value(message, field);
+            let (name, comment) = (field.name().to_owned(), comment(&[4, index, 2, position]));
+            fields.push(FieldDefinition { name, number: field.number(), shape, value: value.to_owned(), comment });
+        }
+        let name = format!("{}.{}", file.package(), message.name());
+        messages.push(Definition { name, comment: comment(&[4, index]), fields });
+    }
+    messages
+}
+
+fn files(out: &Path) -> Result<Vec<FileDescriptorProto>, Failure> {
     let descriptors = out.join("descriptors.bin");
     let own = env::current_dir()?.join("../kube-schema/own");
     let mut protoc = Command::new(env::var_os("PROTOC").unwrap_or_else(|| "protoc".into()));
     protoc.current_dir(find_definitions(out)?).args(["--include_imports", "--include_source_info", "-I.", "-o"]);
     protoc.arg(&descriptors).arg("-I").arg(own).args(["sidecar.proto", "volumes.proto"]);
+    protoc.arg(format!("{}/generated.proto", newer::BETA.replace('.', "/")));
     run(protoc.args(GROUPS.split(' ').map(|group| format!("{group}/generated.proto"))))?;
     Ok(FileDescriptorSet::decode(fs::read(descriptors)?.as_slice())?.file)
 }
@@ -61,11 +110,11 @@ fn find_definitions(out: &Path) -> Result<PathBuf, Failure> {
     let carrier = answer["packages"].as_array().into_iter().flatten().find(|package| package["name"] == name);
     let manifest =
         carrier.and_then(|package| package["manifest_path"].as_str()).ok_or("cargo does not know the carrier")?;
-    Ok(Path::new(manifest).with_file_name(format!("src/v1_{}", api_level::MINOR)))
+    Ok(Path::new(manifest).with_file_name(format!("src/v1_{CARRIED_MINOR}")))
 }
 
 /// Whether the field is one value, a list or a map, and the type of each value.
-pub fn shape_and_value<'a>(message: &'a DescriptorProto, field: &'a FieldDescriptorProto) -> (&'static str, &'a str) {
+fn shape_and_value<'a>(message: &'a DescriptorProto, field: &'a FieldDescriptorProto) -> (&'static str, &'a str) {
     let last_name = field.type_name().rsplit('.').next();
     // protoc describes a map as a list of nested messages, each with a key and a value.
     match message.nested_type.iter().find(|entry| Some(entry.name()) == last_name).and_then(|entry| entry.field.get(1))

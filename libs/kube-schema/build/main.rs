@@ -6,13 +6,11 @@ mod definitions;
 #[allow(dead_code, reason = "the build only checks the words of the facts")]
 mod facts;
 
-use std::collections::HashMap;
 use std::fmt::Write as _;
 use std::path::PathBuf;
 use std::{env, fs};
 
-use definitions::{Failure, shape_and_value};
-use prost_types::FileDescriptorProto;
+use definitions::{Definition, Failure, FieldDefinition};
 
 fn main() -> Result<(), Failure> {
     println!("cargo::rerun-if-changed=build");
@@ -22,29 +20,21 @@ fn main() -> Result<(), Failure> {
     }
     let out = PathBuf::from(env::var("OUT_DIR")?);
     let (mut table, mut texts) = (String::new(), String::new());
-    for file in definitions::files(&out)? {
-        write_file(&file, &mut table, &mut texts)?;
+    for message in definitions::messages(&out)? {
+        write_message(&message, &mut table, &mut texts)?;
     }
     fs::write(out.join("table.txt"), table)?;
     Ok(fs::write(out.join("texts.txt"), texts)?)
 }
 
-fn write_file(file: &FileDescriptorProto, table: &mut String, texts: &mut String) -> Result<(), Failure> {
-    let locations = file.source_code_info.iter().flat_map(|info| &info.location);
-    let comments: HashMap<&[i32], &str> = locations.map(|at| (at.path.as_slice(), at.leading_comments())).collect();
-    let comment = |path: &[i32]| comments.get(path).copied().unwrap_or_default();
-    // A comment's path has the numbers of the fields in descriptor.proto: 4 is `message_type`, and 2 is `field`.
-    for (number, message) in (0..).zip(&file.message_type) {
-        writeln!(table, "{}.{} {}", file.package(), message.name(), marker(comment(&[4, number]), "structType"))?;
-        writeln!(texts, "{}", description(comment(&[4, number])))?;
-        for (position, field) in (0..).zip(&message.field) {
-            let comment = comment(&[4, number, 2, position]);
-            let (shape, value) = shape_and_value(message, field);
-            let markers = ["patchStrategy", "patchMergeKey", "listType", "listMapKey", "mapType"]
-                .map(|name| marker(comment, name));
-            writeln!(table, " {} {} {shape} {value} {}", field.name(), field.number(), markers.join(" "))?;
-            writeln!(texts, "{}", description(comment))?;
-        }
+fn write_message(message: &Definition, table: &mut String, texts: &mut String) -> Result<(), Failure> {
+    writeln!(table, "{} {}", message.name, marker(&message.comment, "structType"))?;
+    writeln!(texts, "{}", description(&message.comment))?;
+    for FieldDefinition { name, number, shape, value, comment } in &message.fields {
+        let markers =
+            ["patchStrategy", "patchMergeKey", "listType", "listMapKey", "mapType"].map(|name| marker(comment, name));
+        writeln!(table, " {name} {number} {shape} {value} {}", markers.join(" "))?;
+        writeln!(texts, "{}", description(comment))?;
     }
     Ok(())
 }

@@ -1,7 +1,8 @@
 //! The schema of the objects of Kubernetes, and the functions that need it. All functions are pure.
 //!
 //! The build script makes a table of all fields from the official .proto files, which the Kubernetes authors publish
-//! under the Apache License 2.0. The table has every field of Kubernetes, including those that minipod refuses.
+//! under the Apache License 2.0. `build/newer.rs` adds the changes since the release of those files. The table has
+//! every field of Kubernetes, including those that minipod refuses.
 //! `facts.txt` adds the defaults, the allowed values and the required fields. `facts.py` generates that file from a
 //! real Kubernetes API server. The folder `own` describes minipod's own kinds in the same notation.
 //!

@@ -284,7 +284,7 @@ mod tests {
         for (body, why) in [
             (b"{}".to_vec(), "does not begin"),
             (body("Pot", &[]), "not known"),
-            (body("Pod", &[&bytes(2, &[&number(200, 1)])]), "spec: Kubernetes 1.35 has no field 200"),
+            (body("Pod", &[&bytes(2, &[&number(200, 1)])]), "spec: Kubernetes 1.36 has no field 200"),
             (body("Pod", &[&number(1, 1)]), "metadata: found a number"),
             (body("Pod", &[&bytes(1, &[&bytes(8, &[&number(1, i64::MAX)])])]), "years"),
             (body("Pod", &[&[0x0a, 9, 1]]), "longer"),
