@@ -48,7 +48,7 @@ usage: cargo xtask COMMAND
                          (--arch arm64: for ARM machines; --programs DIR: pack these programs instead, for tests)
   install-test            build the last commit with `cargo install`, and run pods with it on a clean Debian
   judge                   run kubectl 1.33, helm and Kubernetes' controllers against a cluster, and compare with a real API server
-  conformance --programs DIR [--focus REGEX] [--procs N] [--bin-dir DIR]
+  conformance --programs DIR [--focus REGEX] [--skip REGEX] [--label-filter QUERY] [--bin-dir DIR]
                          run Kubernetes' conformance suite from DIR against two new clusters (docs/conformance.md)
   setup                   install the Debian packages that are missing
   images                  build target/images/*.oci.tar from Debian's packages, those of the example tomcat-war too

@@ -5,7 +5,8 @@ use std::process::Command;
 
 use crate::{images, run};
 
-const NODES: [&str; 2] = ["--node=node-a=cpu=8,memory=8Gi", "--node=node-b=cpu=8,memory=8Gi"];
+/// The options of `minictl up` for the nodes.
+pub const NODES: [&str; 2] = ["--node=node-a=cpu=8,memory=8Gi", "--node=node-b=cpu=8,memory=8Gi"];
 
 /// A running cluster. Dropping this value saves the logs of its daemons and ends it.
 pub struct Cluster {

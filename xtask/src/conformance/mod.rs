@@ -1,15 +1,13 @@
 //! `cargo xtask conformance`: runs Kubernetes' own test suite against clusters of minipod. The user brings the suite
 //! and its images. `docs/conformance.md` describes them.
-//!
-//! Everything runs in a new network namespace without a route, so that no spec and no pod reaches another machine.
 
 mod cluster;
+mod isolation;
 mod options;
 mod registry;
 mod suite;
 
-use std::path::{Path, PathBuf};
-use std::process::Command;
+use std::path::PathBuf;
 
 use crate::platform::Platform;
 use crate::{dist, images, run, setup};
@@ -32,13 +30,14 @@ pub fn run(arguments: &[&str]) -> Result<(), String> {
         return run_inside(&options);
     }
     setup::install(setup::BASE)?;
+    setup::install(setup::QUEUE)?;
     if options.bin_dir.is_none() {
         dist::build(Platform::Native, dist::Profile::Release, &[])?;
         dist::install_programs(dist::Profile::Release, &installation())?;
     }
     let own = std::env::current_exe().map_err(|e| format!("find xtask: {e}"))?;
-    let mut unshare = Command::new("unshare");
-    unshare.args(["--net", "--mount"]).arg(own).arg("conformance").args(arguments);
+    let mut unshare = isolation::command(&own);
+    unshare.arg("conformance").args(arguments);
     let status = unshare.env(INSIDE, "1").status().map_err(|e| format!("start unshare: {e}"))?;
     if status.success() { Ok(()) } else { Err("the suite has not passed".to_owned()) }
 }
@@ -55,12 +54,14 @@ fn run_inside(options: &Options) -> Result<(), String> {
         std::fs::remove_dir_all(&reports).map_err(|e| format!("remove {}: {e}", reports.display()))?;
     }
     images::make_dir(&reports)?;
-    isolate(&[&options.programs, &bin_dir, &reports])?;
+    isolation::prepare(&[&options.programs, &bin_dir, &reports])?;
 
     run::step("fill a registry with the images");
     let registry = Registry::start(&options.programs.join("images"), &reports)?;
     run::step("start two clusters");
-    let start = |part: Part| Cluster::start(part.name(), &bin_dir, &registry.agent_options(), &reports);
+    let mut agent_options = registry.agent_options();
+    agent_options.extend(options.agent_options.iter().cloned());
+    let start = |part: Part| Cluster::start(part.name(), &bin_dir, &agent_options, &reports);
     let (first, second) = (start(Part::Parallel)?, start(Part::Serial)?);
     run::step(&format!("run the specs; their output is in {}/*.log", reports.display()));
     let (parallel, serial) = std::thread::scope(|scope| {
@@ -71,29 +72,17 @@ fn run_inside(options: &Options) -> Result<(), String> {
     let counts = parallel?.plus(serial?);
     counts.failures.iter().for_each(|failure| println!("{failure}"));
     println!("{} of {} specs passed; {} did not run", counts.passed, counts.chosen, counts.skipped());
-    verdict(&counts, options.focus.is_none())
+    verdict(&counts, options.is_conformance())
 }
 
 /// A conformance spec must not skip itself. Other specs do that when the cluster lacks a feature.
 fn verdict(counts: &Counts, is_conformance: bool) -> Result<(), String> {
     match counts {
-        Counts { chosen: 0, .. } => Err("no spec was chosen: check --focus".to_owned()),
+        Counts { chosen: 0, .. } => Err("no spec was chosen: check --focus, --label-filter and --skip".to_owned()),
         Counts { failed: 1.., .. } => Err(format!("{} specs failed", counts.failed)),
         _ if is_conformance && counts.skipped() > 0 => Err(format!("{} specs did not run", counts.skipped())),
         _ => Ok(()),
     }
-}
-
-/// Prepares the new namespaces. `needed` are the directories that must stay visible.
-fn isolate(needed: &[&Path]) -> Result<(), String> {
-    let ip = run::find("ip").ok_or("ip is not installed: run `apt-get install iproute2`")?;
-    run::output(Command::new(&ip).args(["link", "set", "lo", "up"]))?;
-    run::output(Command::new(&ip).args(["address", "add", registry::HOST, "dev", "lo"]))?;
-    // The nodes share this machine's files, and specs with hostPath volumes write into /tmp.
-    if !needed.iter().any(|dir| dir.starts_with("/tmp")) {
-        run::output(Command::new("mount").args(["-t", "tmpfs", "tmpfs", "/tmp"]))?;
-    }
-    Ok(())
 }
 
 #[cfg(test)]

@@ -4,6 +4,7 @@ use std::fs::File;
 use std::path::Path;
 use std::process::{Command, Stdio};
 
+use super::cluster::NODES;
 use super::options::Options;
 use crate::run;
 
@@ -71,10 +72,11 @@ pub fn run(part: Part, options: &Options, kubeconfig: &Path, reports: &Path) -> 
     // Without the user's variables, the suite finds no proxy, no other cluster and no login of a cloud.
     ginkgo.env_clear().env("HOME", reports).env("PATH", format!("{}:/usr/bin:/bin", options.programs.display()));
     ginkgo.args(["--no-color", "--silence-skips", "--timeout=4h"]);
-    ginkgo.arg(format!("--procs={procs}")).arg(format!("--label-filter={labels}"));
-    ginkgo.arg(format!("--focus={}", options.focus.as_deref().unwrap_or(r"\[Conformance\]")));
+    ginkgo.arg(format!("--procs={procs}")).args(options.choice(labels));
     ginkgo.arg(format!("--output-dir={}", reports.display())).arg(format!("--json-report={}.json", part.name()));
     ginkgo.arg(options.programs.join("e2e.test")).args(["--", "--provider=skeleton"]);
+    // Without this number, the specs for two nodes skip themselves.
+    ginkgo.arg(format!("--num-nodes={}", NODES.len()));
     ginkgo.arg(format!("--kubeconfig={}", kubeconfig.display()));
     ginkgo.arg(format!("--kubectl-path={}", options.programs.join("kubectl").display()));
     ginkgo.current_dir(reports).stdin(Stdio::null()).stdout(output).stderr(errors);
