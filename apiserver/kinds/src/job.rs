@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use minipod_kube_schema::{meaning::is_same_at, rules};
+use minipod_kube_schema::{elements, meaning::is_same_at, rules};
 use minipod_proto::{Kind, problem::Problem};
 use serde_json::{Value as Json, json};
 
@@ -10,7 +10,8 @@ use crate::{Generation, KindFacts, ObjectDraft, WriteContext, strategy::Strategy
 
 const UID: &str = "batch.kubernetes.io/controller-uid";
 const OLD_UID: &str = "controller-uid";
-/// The parts of a Job's template that a queue may change until the Job starts, as JSON pointers to their parents.
+/// A queue may change these parts of a suspended Job's template, and the resources of its containers. Each part has a
+/// JSON pointer to its parent.
 const SCHEDULING_DIRECTIVES: [(&str, &str); 6] = [
     ("/spec/template/metadata", "labels"),
     ("/spec/template/metadata", "annotations"),
@@ -59,17 +60,26 @@ impl Strategy for JobStrategy {
         let spec = &new["spec"];
         let may_change = match path {
             "spec.completions" => spec["completionMode"] == "Indexed" && spec["completions"] == spec["parallelism"],
-            "spec.template" if old["spec"]["suspend"] == true && old["status"]["startTime"].is_null() => {
-                is_same_at(Kind::Job, path, &undirected(old), &undirected(new))
-            }
+            "spec.template" if is_at_rest(old) => is_same_at(Kind::Job, path, &fixed_part(old), &fixed_part(new)),
             _ => false,
         };
         (!may_change).then(|| Problem::immutable(path, rules::at(new, path)))
     }
 }
 
-/// A Job without its [`SCHEDULING_DIRECTIVES`].
-fn undirected(job: &Json) -> Json {
+/// Whether a Job is suspended, and its controller has no pod with the present template left to stop.
+fn is_at_rest(job: &Json) -> bool {
+    let status = &job["status"];
+    let is_confirmed = elements(&status["conditions"])
+        .iter()
+        .any(|condition| condition["type"] == "Suspended" && condition["status"] == "True");
+    job["spec"]["suspend"] == true
+        && (is_confirmed || status["startTime"].is_null())
+        && status["active"].as_i64().unwrap_or(0) == 0
+}
+
+/// A Job without its [`SCHEDULING_DIRECTIVES`] and without the resources of its containers.
+fn fixed_part(job: &Json) -> Json {
     let mut job = job.clone();
     for (parent, name) in SCHEDULING_DIRECTIVES {
         if let Some(Json::Object(fields)) = job.pointer_mut(parent) {
@@ -78,6 +88,12 @@ fn undirected(job: &Json) -> Json {
     }
     if let Some(Json::Object(pod)) = job.pointer_mut("/spec/template/spec") {
         pod.retain(|name, value| name != "affinity" || value.as_object().is_none_or(|rest| !rest.is_empty()));
+        for list in ["containers", "initContainers"] {
+            let containers = pod.get_mut(list).and_then(Json::as_array_mut).into_iter().flatten();
+            for container in containers.filter_map(Json::as_object_mut) {
+                container.shift_remove("resources");
+            }
+        }
     }
     job
 }
@@ -125,4 +141,58 @@ fn select_own_pods(job: &mut ObjectDraft) {
     json["spec"]["selector"] = json!({"matchLabels": {UID: job.meta().uid}});
     job.set_content(json);
     job.set_schema_defaults();
+}
+
+#[cfg(test)]
+mod tests {
+    use minipod_proto::manifest;
+
+    use super::*;
+
+    const SPEC: &str = "initContainers: [{name: i, image: a}], containers: [{name: a, image: a}]";
+
+    fn may_change(suspend: bool, status: &str, from: &str, to: &str) -> bool {
+        let job = |spec: &str| {
+            let text =
+                format!("{{spec: {{suspend: {suspend}, template: {{spec: {{{spec}}}}}}}, status: {{{status}}}}}");
+            manifest::parse_value(&text).expect("YAML")
+        };
+        JobStrategy.refuse_change("spec.template", &job(SPEC), &job(&SPEC.replace(from, to))).is_none()
+    }
+
+    #[test]
+    fn a_template_changes_only_while_the_job_is_at_rest() {
+        let started = "startTime: '2030-01-01T00:00:00Z'";
+        let condition = |status: &str| format!("{started}, conditions: [{{type: Suspended, status: '{status}'}}]");
+        for (suspend, status, want) in [
+            (true, String::new(), true),
+            (false, String::new(), false),
+            (true, started.to_owned(), false),
+            (true, condition("True"), true),
+            (true, condition("False"), false),
+            (false, condition("True"), false),
+            (true, format!("active: 1, {}", condition("True")), false),
+            (true, "active: 1".to_owned(), false),
+        ] {
+            for (from, to) in [
+                ("name: a", "name: a, resources: {requests: {cpu: 200m}}"),
+                ("name: i", "name: i, resources: {limits: {example.com/gpu: '1'}}"),
+                ("initContainers", "nodeSelector: {a: b}, initContainers"),
+            ] {
+                assert_eq!(may_change(suspend, &status, from, to), want, "{suspend} {status}: {to}");
+            }
+        }
+    }
+
+    #[test]
+    fn the_rest_of_a_suspended_template_is_fixed() {
+        for (from, to) in [
+            ("name: a", "name: b, resources: {requests: {cpu: 200m}}"),
+            ("image: a", "image: b"),
+            ("{name: a, image: a}", "{name: a, image: a}, {name: b, image: a}"),
+            ("initContainers", "resources: {requests: {cpu: 200m}}, initContainers"),
+        ] {
+            assert!(!may_change(true, "", from, to), "{to}");
+        }
+    }
 }

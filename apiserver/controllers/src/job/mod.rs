@@ -49,7 +49,7 @@ pub(crate) fn plan(job: &StoredJob, context: &PlanContext, plan: &mut Controller
     let is_suspended = job.spec().suspend();
     let is_resumed = !is_suspended && conditions.is_true("Suspended");
     let stored_start = job.status().start_time.filter(|_| !is_resumed);
-    let start = stored_start.or((!is_suspended).then_some(context.now));
+    let mut start = stored_start.or((!is_suspended).then_some(context.now));
     // A start in the future stays in the status while the Job runs, because the present clock may be the wrong one.
     let jumped_at = Time::from_unix_ms(context.steady_since_ms);
     let counted_start = start.map(|time| if context.is_ahead(time) { jumped_at } else { time });
@@ -62,6 +62,8 @@ pub(crate) fn plan(job: &StoredJob, context: &PlanContext, plan: &mut Controller
         } else if !job.is_terminating() {
             pending::adjust(job, &owned, &tally, context, plan);
             if is_suspended {
+                // As in Kubernetes, a Job loses its start when it is suspended. Queues wait for that.
+                start = start.filter(|_| conditions.is_true("Suspended"));
                 conditions.set("Suspended", "True", "JobSuspended", "the job is suspended");
             } else if is_resumed {
                 conditions.set("Suspended", "False", "JobResumed", "the job is resumed");

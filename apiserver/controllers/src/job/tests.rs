@@ -112,3 +112,17 @@ fn an_index_fails_at_its_limit_after_the_clock_was_ahead() {
     }
     assert_eq!((cluster.column("Job", "/status/failedIndexes").as_str(), cluster.all("Pod").len()), ("0", 4));
 }
+
+#[test]
+fn a_suspended_job_loses_its_start_and_resumes_with_its_new_template() {
+    let mut cluster = Cluster::with(&job("activeDeadlineSeconds: 100"));
+    assert_ne!(cluster.pass(90).column("Job", "/status/startTime"), "");
+    cluster.patch("Job a", "spec: {suspend: true}").pass(200);
+    assert_eq!(cluster.column("Job", "/status/conditions/0/reason"), "JobSuspended");
+    assert!(cluster.all("Job")[0]["status"]["startTime"].is_null());
+    let containers = "containers: [{name: a, image: a, resources: {requests: {cpu: 200m}}}]";
+    cluster.patch("Job a", &format!("spec: {{suspend: false, template: {{spec: {{{containers}}}}}}}")).pass(99);
+    assert_eq!(cluster.column("Pod", "/spec/containers/0/resources/requests/cpu"), "200m");
+    assert_eq!(cluster.column("Job", "/status/conditions/1/reason"), "");
+    assert_eq!(cluster.pass(1).column("Job", "/status/conditions/1/reason"), "DeadlineExceeded");
+}
