@@ -1,4 +1,4 @@
-//! The cluster roles and bindings that every cluster has. Names, labels and rules are those of Kubernetes 1.35, without
+//! The cluster roles and bindings that every cluster has. Names, labels and rules are those of Kubernetes 1.36, without
 //! the features that are off there by default, and without the roles of its single controllers.
 //!
 //! The roles for people are `view`, `edit`, `admin` and `cluster-admin`. The first three collect the rules of roles
@@ -174,9 +174,12 @@ const KUBE_SCHEDULER: &[Rule] = &[
     On("delete get list watch", CORE, "pods"),
     On("create", CORE, "bindings pods/binding"),
     On("patch update", CORE, "pods/status"),
+    On("update", CORE, "pods/finalizers"),
     On(READ, "apps", "replicasets statefulsets"),
     On(READ, DEVICES, "deviceclasses resourceslices"),
     On(READ_UPDATE, DEVICES, "resourceclaims resourceclaims/status"),
+    On("create delete", DEVICES, "resourceclaims"),
+    On("patch update", DEVICES, "resourceclaims/binding"),
     On(EVENTS, EVENTS_V1, "events"),
     On(READ, "extensions", "replicasets"),
     On(READ, "policy", "poddisruptionbudgets"),
@@ -227,6 +230,7 @@ const ADAPTER_METRICS: &[Rule] = &[On(READ, "custom.metrics.k8s.io", "*"), On(RE
 
 const MONITORING: &[Rule] = &[
     Paths("/healthz /healthz/* /livez /livez/* /metrics /metrics/slis /readyz /readyz/*"),
+    Paths("/flagz /statusz"),
     On("get", CORE, "nodes/metrics"),
 ];
 

@@ -101,7 +101,7 @@ const CLUSTER: &[(&str, &str, &str)] = &[
     ("system:kube-aggregator", "get services, watch endpoints", "get pods"),
     ("system:kube-dns", "list services, watch endpoints", "get pods"),
     ("system:kubelet-api-admin", "list nodes, create nodes/proxy", "update nodes, create pods/exec"),
-    ("system:monitoring", "get /metrics, get /readyz/etcd, get nodes/metrics", "get nodes, get /api"),
+    ("system:monitoring", "get /metrics, get /readyz/etcd, get /statusz, get nodes/metrics", "get nodes, get /api"),
     ("system:node-problem-detector", "patch nodes/status, create events", "patch nodes"),
     ("system:node-proxier", "watch endpointslices.discovery.k8s.io, get nodes", "get pods"),
     ("system:persistent-volume-provisioner", "create persistentvolumes", "delete persistentvolumeclaims"),
@@ -118,7 +118,8 @@ const CLUSTER: &[(&str, &str, &str)] = &[
     (
         "system:kube-scheduler",
         "watch pods, watch nodes, watch namespaces, watch poddisruptionbudgets.policy, watch persistentvolumeclaims, \
-         create pods/binding, delete pods, patch pods/status, create events, update schedulings.minipod.dev",
+         create pods/binding, delete pods, patch pods/status, create events, update schedulings.minipod.dev, \
+         update pods/finalizers, create resourceclaims.resource.k8s.io, patch resourceclaims.resource.k8s.io/binding",
         "create pods, update pods, get secrets, get configmaps, update nodes, fit schedulings.minipod.dev, \
          update leases.coordination.k8s.io",
     ),
