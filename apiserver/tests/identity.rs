@@ -167,7 +167,7 @@ async fn requests_that_are_not_grpc_need_a_login_too() {
         config
     }));
     for (path, code, body) in [
-        ("/version", "200", "\"minor\":\"35\""),
+        ("/version", "200", "\"minor\":\"36\""),
         ("/livez", "200", "ok"),
         ("/readyz", "200", "ok"),
         ("/api/v1/pods", "401", "a login is needed"),

@@ -129,7 +129,7 @@ kinds! {
     IngressClass "ingressclasses" "" "networking.k8s.io/v1" Cluster Json;
     IPAddress "ipaddresses" "ip" "networking.k8s.io/v1" Cluster Json Idle;
     NetworkPolicy "networkpolicies" "netpol" "networking.k8s.io/v1" Namespaced Json;
-    ServiceCIDR "servicecidrs" "" "networking.k8s.io/v1" Cluster Json Status Idle;
+    ServiceCIDR "servicecidrs" "" "networking.k8s.io/v1" Cluster Json Status;
     LimitRange "limitranges" "limits" "v1" Namespaced Json;
     ResourceQuota "resourcequotas" "quota" "v1" Namespaced Json Status;
     PersistentVolume "persistentvolumes" "pv" "v1" Cluster Json Status;

@@ -11,16 +11,13 @@ pub const KINDS: &str = "admissionregistration.v1.MutatingAdmissionPolicy \
     certificates.v1.CertificateSigningRequest core.v1.Endpoints core.v1.LimitRange core.v1.PersistentVolume \
     core.v1.ReplicationController core.v1.ResourceQuota core.v1.Service core.v1.ServiceAccount \
     discovery.v1.EndpointSlice networking.v1.Ingress networking.v1.IngressClass networking.v1.NetworkPolicy \
-    node.v1.RuntimeClass resource.v1.DeviceClass resource.v1.ResourceClaim resource.v1.ResourceClaimTemplate \
-    resource.v1.ResourceSlice storage.v1.CSIDriver storage.v1.CSINode storage.v1.CSIStorageCapacity \
-    storage.v1.StorageClass storage.v1.VolumeAttachment storage.v1.VolumeAttributesClass";
+    networking.v1.ServiceCIDR node.v1.RuntimeClass resource.v1.DeviceClass resource.v1.ResourceClaim \
+    resource.v1.ResourceClaimTemplate resource.v1.ResourceSlice storage.v1.CSIDriver storage.v1.CSINode \
+    storage.v1.CSIStorageCapacity storage.v1.StorageClass storage.v1.VolumeAttachment storage.v1.VolumeAttributesClass";
 
 /// Messages whose name another message has too, or whose name says too little without its API group.
-pub const TYPE_NAMES: [(&str, &str); 13] = [
-    ("admissionregistration.v1.ApplyConfiguration", "PolicyApplyConfiguration"),
-    ("admissionregistration.v1.JSONPatch", "PolicyJsonPatch"),
+pub const TYPE_NAMES: [(&str, &str); 10] = [
     ("admissionregistration.v1.MutatingWebhook", "AdmissionWebhook"),
-    ("admissionregistration.v1.Mutation", "PolicyMutation"),
     ("admissionregistration.v1.NamedRuleWithOperations", "AdmissionRule"),
     ("admissionregistration.v1.Validation", "PolicyValidation"),
     ("admissionregistration.v1.Variable", "PolicyVariable"),
@@ -108,7 +105,7 @@ pub const ENUMS: [(&str, &str, &str); 39] = [
     ("MetricTargetType", "MetricTarget.type", "AverageValue,Utilization,Value"),
     ("NetworkPolicyType", "NetworkPolicySpec.policyTypes", ""),
     ("ParameterNotFoundAction", "ParamRef.parameterNotFoundAction", "Allow,Deny"),
-    ("PatchType", "PolicyMutation.patchType", ""),
+    ("PatchType", "Mutation.patchType", ""),
     ("PathType", "HTTPIngressPath.pathType", ""),
     ("PersistentVolumePhase", "PersistentVolumeStatus.phase", ""),
     ("PodFailureAction", "PodFailurePolicyRule.action", ""),

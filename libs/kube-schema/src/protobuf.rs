@@ -279,6 +279,53 @@ mod tests {
     }
 
     #[test]
+    fn the_newest_fields_have_their_json_form() {
+        let mutation = bytes(4, &[&bytes(2, &[b"JSONPatch"]), &bytes(4, &[&bytes(1, &[b"[]"])])]);
+        let variable = bytes(3, &[&bytes(1, &[b"a"]), &bytes(2, &[b"1"])]);
+        let image = bytes(5, &[&bytes(1, &[&bytes(1, &[b"a@sha256:0"])])]);
+        let numbers = bytes(2, &[&bytes(1, &[b"a"]), &bytes(2, &[&number(6, 0), &number(6, 2)])]);
+        let factor = bytes(13, &[&bytes(1, &[b"cpu"]), &bytes(2, &[&bytes(2, &[&bytes(1, &[b"2"])])])]);
+        for (kind, fields, pointer, want) in [
+            (
+                "admissionregistration.k8s.io/v1/MutatingAdmissionPolicy",
+                bytes(2, &[&variable, &mutation, &bytes(7, &[])]),
+                "/spec",
+                json!({"variables": [{"name": "a", "expression": "1"}],
+                    "mutations": [{"patchType": "JSONPatch", "jsonPatch": {"expression": "[]"}}]}),
+            ),
+            (
+                "admissionregistration.k8s.io/v1/MutatingAdmissionPolicyBinding",
+                bytes(2, &[&bytes(1, &[b"a"]), &bytes(2, &[&bytes(1, &[b"b"])])]),
+                "/spec",
+                json!({"policyName": "a", "paramRef": {"name": "b"}}),
+            ),
+            ("Pod", bytes(2, &[&bytes(43, &[&bytes(1, &[b"a"])])]), "/spec/schedulingGroup/podGroupName", json!("a")),
+            (
+                "Pod",
+                bytes(3, &[&bytes(8, &[&bytes(12, &[&image])])]),
+                "/status/containerStatuses/0/volumeMounts/0/volumeStatus/image/imageRef",
+                json!("a@sha256:0"),
+            ),
+            (
+                "resource.k8s.io/v1/ResourceSlice",
+                bytes(2, &[&bytes(6, &[&numbers, &factor])]),
+                "/spec/devices/0",
+                json!({"attributes": {"a": {"ints": [0, 2]}},
+                    "nodeAllocatableResourceMappings": {"cpu": {"allocationMultiplier": "2"}}}),
+            ),
+            (
+                "storage.k8s.io/v1/CSIDriver",
+                bytes(2, &[&number(11, 0)]),
+                "/spec/preventPodSchedulingIfMissing",
+                json!(false),
+            ),
+        ] {
+            assert_eq!(to_json(&body(kind, &[&fields])).expect(kind).pointer(pointer), Some(&want), "{kind}");
+        }
+        assert!(Message::of_kind("admissionregistration.k8s.io/v1beta1", "MutatingAdmissionPolicy").is_none());
+    }
+
+    #[test]
     fn wrong_bodies_are_named() {
         let many = bytes(1, &[&bytes(14, &[]).repeat(MAX_VALUES)]);
         for (body, why) in [

@@ -19,7 +19,7 @@ with open("token", "wb") as file:
 variables = {"KUBERNETES_SERVICE_HOST": server.hostname, "KUBERNETES_SERVICE_PORT": str(server.port)}
 InClusterConfigLoader("token", outside.ssl_ca_cert, environ=variables).load_and_set(inside)
 in_pod = client.ApiClient(inside)
-assert client.VersionApi(in_pod).get_code().minor == "35"
+assert client.VersionApi(in_pod).get_code().minor == "36"
 assert client.CoreApi(in_pod).get_api_versions().versions == ["v1"]
 assert client.AppsApi(in_pod).get_api_group().name == "apps"
 assert "jwks_uri" in client.WellKnownApi(in_pod).get_service_account_issuer_open_id_configuration()

@@ -26,8 +26,20 @@ const VARYING: &str = "continue creationTimestamp deletionTimestamp lastTransiti
 const CHANGED_SINCE_1_33: &[&str] = &[
     r#"admissionregistration.v1.NamedRuleWithOperations scope zero default="*""#,
     r#"admissionregistration.v1.RuleWithOperations scope zero default="*""#,
+    "admissionregistration.v1.ValidatingAdmissionPolicyBinding spec default={}",
+    "admissionregistration.v1.ValidatingAdmissionPolicyBindingSpec validationActions enum=Audit,Deny,Warn",
+    "autoscaling.v2.HorizontalPodAutoscaler spec default={}",
+    "batch.v1.CronJob spec default={}",
     r#"batch.v1.PodFailurePolicyOnPodConditionsPattern status required zero default="""#,
+    "discovery.v1.EndpointSlice endpoints required",
+    "networking.v1.IPAddress spec default={}",
     "networking.v1.NetworkPolicySpec podSelector required default={}",
+    "policy.v1.PodDisruptionBudgetStatus currentHealthy required zero default=0",
+    "policy.v1.PodDisruptionBudgetStatus desiredHealthy required zero default=0",
+    "policy.v1.PodDisruptionBudgetStatus disruptionsAllowed required zero default=0",
+    "policy.v1.PodDisruptionBudgetStatus expectedPods required zero default=0",
+    r#"rbac.v1.RoleRef apiGroup required default="rbac.authorization.k8s.io""#,
+    "scheduling.v1.PriorityClass value required zero default=0",
 ];
 
 /// A server, and the values for the variables in the requests to it.
