@@ -49,6 +49,32 @@ fn limits_change_in_place_and_back() {
         node.api.delete(uid, 1).await;
         node.wait_finished(uid).await;
         node.wait_gone(uid).await;
+
+        // Containers without limits follow the limits of their pod: one in place, and one by a restart.
+        let uid = "uid-whole";
+        let lasting = "trap 'exit 0' TERM; while :; do sleep 0.05; done";
+        let mut pod = scripts(uid, "Always", 1, &[("a:app", "sleep 1000"), ("a:other", lasting)]);
+        pod.spec_mut().containers[1].resize_policy.push(minipod_proto::v1::ContainerResizePolicy {
+            resource_name: "cpu".into(),
+            restart_policy: "RestartContainer".into(),
+        });
+        for (restarts, (milli, mebibytes)) in (0..).zip([(500, 64), (900, 32), (400, 96)]) {
+            let wanted = requirements(&format!("{milli}m"), &format!("{mebibytes}Mi")).map(Box::new);
+            pod.spec_mut().resources.clone_from(&wanted);
+            node.api.put(pod.clone()).await;
+            let is_done = |status: &PodStatus| {
+                let all_run = status.container_statuses.iter().all(|one| running(one).is_some());
+                status.resources == wanted && in_progress(status).is_none() && all_run
+            };
+            let status = node.wait(uid, "the pod's limits", is_done).await;
+            for (name, restarts) in [("app", 0), ("other", restarts)] {
+                assert_eq!(container(&status, name).restart_count, restarts, "{name}");
+                assert_eq!(limits_of(node.pid(uid, name)), (milli * 100, mebibytes << 20), "{name}");
+            }
+        }
+        node.api.delete(uid, 1).await;
+        node.wait_finished(uid).await;
+        node.wait_gone(uid).await;
     });
 }
 
@@ -82,7 +108,7 @@ fn a_limit_below_what_is_in_use_waits_and_kills_nothing() {
             })
             .await;
         let (_, message) = in_progress(&status).expect("told");
-        assert!(message.contains("below its current usage"), "{message}");
+        assert!(message.contains("pod memory limit (20971520) below current usage"), "{message}");
         assert_eq!(limits_of(pid), (100_000, 96 << 20), "all of it or nothing");
         assert_eq!((in_force(&status, "app"), node.processes(uid)), (requirements("1", "96Mi"), before.clone()));
         std::fs::write(node.data_dir().join("pods").join(uid).join("volumes/v/go"), b"").expect("tell it");

@@ -237,6 +237,14 @@ impl PersistentVolumeClaim {
         ))
     }
 
+    /// Whether the claim waits for a node to grow its file system. Older resizers set only the condition.
+    pub fn awaits_node_expansion(&self) -> bool {
+        self.status.as_ref().is_some_and(|status| match status.allocated_resource_statuses.get(STORAGE) {
+            Some(state) => state == "NodeResizePending" || state == "NodeResizeInProgress",
+            None => status.conditions.iter().any(|condition| condition.r#type == "FileSystemResizePending"),
+        })
+    }
+
     /// Whether several nodes may use the claim at once.
     pub fn is_for_many_nodes(&self) -> bool {
         self.spec.iter().flat_map(|spec| &spec.access_modes).any(|mode| MANY_NODES.contains(&mode.as_str()))

@@ -19,7 +19,8 @@ use std::time::Duration;
 use minipod_podshim::program::Program;
 use minipod_proto::conditions::of_other_cluster;
 use minipod_proto::features::{
-    CLAIM_DIRECTORIES, CLAIM_WORK, GATEWAY, GATEWAY_SERVICE, HELPERS, INSPECTION, PERSISTENT_VOLUMES,
+    CLAIM_DIRECTORIES, CLAIM_WORK, GATEWAY, GATEWAY_SERVICE, HELPERS, INIT_CONTAINER_RESIZE, INSPECTION,
+    PERSISTENT_VOLUMES, POD_LEVEL_RESIZE,
 };
 use tokio::sync::watch;
 
@@ -454,7 +455,7 @@ fn pod_settings(config: &Config) -> PodSettings {
 
 fn node_settings(config: &Config, mut features: Vec<String>) -> NodeSettings {
     let always = [CLAIM_DIRECTORIES, PERSISTENT_VOLUMES, CLAIM_WORK, GATEWAY, GATEWAY_SERVICE, HELPERS, INSPECTION];
-    features.extend(always.map(str::to_owned));
+    features.extend(always.into_iter().chain([POD_LEVEL_RESIZE, INIT_CONTAINER_RESIZE]).map(str::to_owned));
     NodeSettings {
         labels: config.labels.clone(),
         taints: config.taints.clone(),

@@ -5,10 +5,14 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use minipod_proto::Resource;
+use minipod_proto::claims;
 use minipod_proto::references::{Reference, references};
 use minipod_proto::v1::routes::Route;
 use minipod_proto::v1::server_message::Message;
-use minipod_proto::v1::{ApiServers, Pod, PodStatusAck, RegisterRequest, RegisterResponse, Routes, ServerMessage};
+use minipod_proto::v1::{
+    ApiServers, PersistentVolumeClaim, Pod, PodStatusAck, PodVolumeName, RegisterRequest, RegisterResponse, Routes,
+    ServerMessage, Volume,
+};
 use tokio::task::spawn_blocking;
 
 use super::Agent;
@@ -76,6 +80,9 @@ impl SessionHandler for Agent {
             Some(Message::Claim(claim)) => {
                 self.host.sources.claim(&claim);
                 self.host.mounter.note_claim(claim.namespace(), claim.name());
+                if claim.awaits_node_expansion() {
+                    self.grow_volumes_of(&claim);
+                }
                 self.refresh_users_of(claim.namespace().to_owned(), Reference::Claim(claim.name().to_owned())).await;
             }
             // Volumes keep their contents, as in Kubernetes. New containers that need this object wait for it.
@@ -183,6 +190,23 @@ impl Agent {
         if self.host.sources.is_settled() && self.pods.is_referred_to(&namespace, &reference) {
             let uses = move |pod: &Pod| pod.namespace() == namespace && references(pod).contains(&reference);
             self.refresh_volumes(uses).await;
+        }
+    }
+
+    /// Tells the mounter about the volumes that have this claim, because it has no records of plain directories.
+    fn grow_volumes_of(&self, claim: &PersistentVolumeClaim) {
+        let pods = self.pods.uids().into_iter().filter_map(|uid| self.pods.get(&uid));
+        for pod in pods.filter(|pod| pod.namespace() == claim.namespace() && !pod.is_terminal()) {
+            let has_claim = |volume: &&Volume| claims::of_volume(&pod, volume).as_deref() == Some(claim.name());
+            // A pod that names a claim twice has one mount.
+            if let Some(volume) = pod.spec().volumes.iter().find(has_claim) {
+                self.host.mounter.note_growth(PodVolumeName {
+                    namespace: pod.namespace().to_owned(),
+                    pod: pod.name().to_owned(),
+                    uid: pod.uid().to_owned(),
+                    volume: volume.name.clone(),
+                });
+            }
         }
     }
 

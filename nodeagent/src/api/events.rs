@@ -67,6 +67,28 @@ fn field_path(pod: &Pod, name: &str) -> String {
     format!("spec.{list}{{{}}}", public_name(spec, name))
 }
 
+/// The text of an event about a failed step. Alerts match the kubelet's words, so they come first.
+#[must_use]
+pub fn step_failure(reason: &str, why: String) -> String {
+    match reason {
+        "FailedCreatePodSandBox" => format!("Failed to create pod sandbox: {why}"),
+        "ResizeError" => format!("Pod resize error: {why}"),
+        _ => why,
+    }
+}
+
+/// The text of an event about a container that waits with this reason. The kubelet's words come first.
+#[must_use]
+pub fn start_failure(waiting_reason: &str, image: &str, why: &str) -> String {
+    match waiting_reason {
+        "ErrImagePull" | "ImagePullBackOff" => format!("Failed to pull image {image:?}: Error: {why}"),
+        "ErrImageNeverPull" => {
+            format!("Container image {image:?} is not present with pull policy of Never: Error: {why}")
+        }
+        _ => format!("Error: {why}"),
+    }
+}
+
 /// The progress of a slow image pull, as an event's text.
 #[must_use]
 pub fn pull_progress(image: &str, fetched: Fetched, seconds: u64) -> String {
@@ -99,5 +121,18 @@ mod tests {
             let message = pull_progress("r/a:1", Fetched { bytes, of_bytes }, 5);
             assert_eq!(message, format!("Pulling image \"r/a:1\" for 5 s: {expected}"));
         }
+    }
+
+    #[test]
+    fn failures_begin_with_the_kubelets_words() {
+        for (reason, expected) in [
+            ("ErrImagePull", "Failed to pull image \"a:1\": Error: why"),
+            ("ErrImageNeverPull", "Container image \"a:1\" is not present with pull policy of Never: Error: why"),
+            ("CreateContainerConfigError", "Error: why"),
+        ] {
+            assert_eq!(start_failure(reason, "a:1", "why"), expected);
+        }
+        assert_eq!(step_failure("FailedCreatePodSandBox", "why".into()), "Failed to create pod sandbox: why");
+        assert_eq!(step_failure("FailedMount", "why".into()), "why");
     }
 }

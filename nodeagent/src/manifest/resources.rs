@@ -27,6 +27,12 @@ pub struct Resources {
     pub memory_request_bytes: Option<u64>,
     /// Memory limit.
     pub memory_limit_bytes: Option<u64>,
+    /// The CPU limit of `spec.resources`, for a container without its own.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub inherited_cpu_milli: Option<u64>,
+    /// The memory limit of `spec.resources`, for a container without its own.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub inherited_memory_bytes: Option<u64>,
 }
 
 impl Resources {
@@ -47,20 +53,40 @@ impl Resources {
             cpu_limit_milli,
             memory_request_bytes: quantity("memory", &requirements.requests).and_then(whole).or(memory_limit_bytes),
             memory_limit_bytes,
+            ..Self::default()
         }
     }
 
-    /// The values for a container's cgroup. A missing limit is that of `spec.resources`, because runtimes such as Java
-    /// size themselves by their own cgroup. The status and the planner use only the container's own values.
+    /// The values for a container's cgroup.
     #[must_use]
     pub fn of_cgroup(spec: &PodSpec, container: &Container) -> Self {
-        let own = Self::of(container.resources.as_ref());
+        Self::of(container.resources.as_ref()).inheriting(spec)
+    }
+
+    /// Adds those limits of `spec.resources` that a container lacks, because runtimes such as Java size themselves by
+    /// their own cgroup. The container's status does not show them.
+    #[must_use]
+    pub fn inheriting(self, spec: &PodSpec) -> Self {
         let pod = Self::of(spec.resources.as_deref());
+        let inherit =
+            |own: Option<u64>, of_pod: Option<u64>| unless_zero(of_pod).filter(|_| unless_zero(own).is_none());
         Self {
-            cpu_limit_milli: own.cpu_limit_milli.filter(|milli| *milli > 0).or(pod.cpu_limit_milli),
-            memory_limit_bytes: own.memory_limit_bytes.filter(|bytes| *bytes > 0).or(pod.memory_limit_bytes),
-            ..own
+            inherited_cpu_milli: inherit(self.cpu_limit_milli, pod.cpu_limit_milli),
+            inherited_memory_bytes: inherit(self.memory_limit_bytes, pod.memory_limit_bytes),
+            ..self
         }
+    }
+
+    /// The CPU limit of the cgroup: the own one, or the inherited one.
+    #[must_use]
+    pub fn cpu_ceiling_milli(&self) -> Option<u64> {
+        unless_zero(self.cpu_limit_milli).or(self.inherited_cpu_milli)
+    }
+
+    /// The memory limit of the cgroup: the own one, or the inherited one.
+    #[must_use]
+    pub fn memory_ceiling_bytes(&self) -> Option<u64> {
+        unless_zero(self.memory_limit_bytes).or(self.inherited_memory_bytes)
     }
 
     /// The requests and limits of the pod as a whole. If the pod's own resources do not state a limit, the pod has that
@@ -83,6 +109,7 @@ impl Resources {
             cpu_limit_milli: limit("cpu"),
             memory_request_bytes: positive(requests.memory_bytes),
             memory_limit_bytes: limit("memory"),
+            ..Self::default()
         }
     }
 
@@ -122,11 +149,10 @@ impl Resources {
             cpu_shares: Some(cpu_shares),
             cpu_weight: Some(weight_of(cpu_shares)),
             cpu_quota_us: self
-                .cpu_limit_milli
-                .filter(|milli| *milli > 0)
+                .cpu_ceiling_milli()
                 .map(|milli| (milli.saturating_mul(CPU_PERIOD_US) / 1000).clamp(MIN_QUOTA_US, MAX_QUOTA_US)),
             cpu_period_us: CPU_PERIOD_US,
-            memory_limit_bytes: self.memory_limit_bytes.filter(|bytes| *bytes > 0),
+            memory_limit_bytes: self.memory_ceiling_bytes(),
             oom_group: true,
             ..Limits::default()
         }
@@ -138,6 +164,11 @@ impl Resources {
     pub fn parent_limits(&self) -> Limits {
         Limits { oom_group: false, ..self.limits() }
     }
+}
+
+/// A limit of 0 is no limit.
+fn unless_zero(limit: Option<u64>) -> Option<u64> {
+    limit.filter(|amount| *amount > 0)
 }
 
 /// The sum of the pod's limits for one resource; 0 if there is none. A sum that overflows has the largest amount, and
@@ -224,5 +255,23 @@ mod tests {
         let want = requirements(&[("cpu", "500m"), ("memory", "1Gi")], &[("memory", "3Gi"), ("example.com/x", "1")]);
         assert_eq!(reported, want);
         assert_eq!(Resources::default().within(&stated).requests, BTreeMap::new());
+    }
+
+    #[test]
+    fn a_container_inherits_each_limit_that_it_lacks_and_does_not_report_it() {
+        let of_pod = requirements(&[], &[("cpu", "2"), ("memory", "1Gi")]);
+        let spec = PodSpec { resources: Some(Box::new(of_pod)), ..PodSpec::default() };
+        for (own, quota_us, bytes) in [
+            (("ephemeral-storage", "1Gi"), 200_000, 1 << 30),
+            (("cpu", "1"), 100_000, 1 << 30),
+            (("memory", "1Mi"), 200_000, 1 << 20),
+            (("memory", "0"), 200_000, 1 << 30),
+        ] {
+            let stated = requirements(&[], &[own]);
+            let resources = Resources::of(Some(&stated)).inheriting(&spec);
+            let limits = resources.limits();
+            assert_eq!((limits.cpu_quota_us, limits.memory_limit_bytes), (Some(quota_us), Some(bytes)), "{own:?}");
+            assert_eq!(resources.within(&stated), stated);
+        }
     }
 }

@@ -1,4 +1,4 @@
-//! Counts what the kubelet's metrics show of the past: steps, starts of pods, probes and evictions. The counts are
+//! Counts what the kubelet's metrics show of the past: steps, starts, ends, probes and evictions. The counts are
 //! plain numbers. They get their names and labels only when somebody reads a page.
 
 use std::collections::{BTreeMap, HashMap};
@@ -61,6 +61,12 @@ pub struct Counts {
     pub steps: BTreeMap<&'static str, Durations>,
     /// From a pod's arrival until its phase is Running.
     pub pod_starts: Durations,
+    /// The attempts to start a pod that has a user namespace.
+    pub starts_with_users: u64,
+    /// Those of these attempts that failed.
+    pub failed_starts_with_users: u64,
+    /// The ends of containers, by their type, exit code and reason. There are only a few types and reasons.
+    pub container_ends: BTreeMap<(&'static str, i32, String), u64>,
     /// The evictions, by their signal.
     pub evictions: BTreeMap<&'static str, u64>,
     /// The probes of the pods that are on the node.

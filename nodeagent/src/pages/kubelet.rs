@@ -40,6 +40,7 @@ pub(super) fn page(pages: &Pages) -> String {
         .sample(&labels(&[("node", &host.node.name)]), 1_u64);
     pods(&mut page, &states);
     operations(&mut page, &host.metrics.counts());
+    starts_and_ends(&mut page, &host.metrics.counts());
     volumes(&mut page, &states);
     claims(&mut page, pages);
     process::add(&mut page, pages);
@@ -88,6 +89,20 @@ fn operations(page: &mut Exposition, counts: &Counts) {
     let mut evictions = page.counter("kubelet_evictions", "Pods that the node has evicted.");
     for signal in Signal::ALL.map(Signal::as_str).into_iter().chain([crate::metrics::DISK_LIMIT_SIGNAL]) {
         evictions.sample(&labels(&[("eviction_signal", signal)]), counts.evictions.get(signal).copied().unwrap_or(0));
+    }
+}
+
+fn starts_and_ends(page: &mut Exposition, counts: &Counts) {
+    page.counter("kubelet_started_user_namespaced_pods_total", "Attempts to start a pod that has a user namespace.")
+        .only(counts.starts_with_users);
+    page.counter("kubelet_started_user_namespaced_pods_errors_total", "Such attempts that failed.")
+        .only(counts.failed_starts_with_users);
+    let mut ends = page.counter("kubelet_terminated_containers_total", "Runs of containers that have ended.");
+    for ((container_type, exit_code, reason), count) in &counts.container_ends {
+        let exit_code = exit_code.to_string();
+        let series =
+            [("container_type", *container_type), ("exit_code", exit_code.as_str()), ("reason", reason.as_str())];
+        ends.sample(&labels(&series), *count);
     }
 }
 
@@ -149,5 +164,22 @@ mod tests {
                 assert!(FAILPOINTS.contains(&format!("before:{step}").as_str()), "{step}");
             }
         }
+    }
+
+    #[test]
+    fn starts_and_ends_have_the_kubelets_names() {
+        let container_ends = [(("container", 139, "Error".to_owned()), 4)].into();
+        let counts = Counts { starts_with_users: 3, failed_starts_with_users: 2, container_ends, ..Counts::default() };
+        let mut page = Exposition::default();
+        starts_and_ends(&mut page, &counts);
+        let page = page.finish();
+        assert_eq!(
+            Vec::from_iter(page.lines().filter(|line| !line.starts_with('#'))),
+            [
+                "kubelet_started_user_namespaced_pods_total 3",
+                "kubelet_started_user_namespaced_pods_errors_total 2",
+                r#"kubelet_terminated_containers_total{container_type="container",exit_code="139",reason="Error"} 4"#,
+            ]
+        );
     }
 }

@@ -12,6 +12,7 @@ use tokio::sync::watch;
 use super::images::Images;
 use super::pods::Pods;
 use super::shim::Supervisors;
+use super::spec_view::granted;
 use super::state::PodStates;
 use super::step_permits::StepPermits;
 use crate::api::leases::Leases;
@@ -136,6 +137,7 @@ impl PodHost {
         let _guard = self.refreshing.lock().unwrap_or_else(PoisonError::into_inner);
         for uid in pods.uids() {
             let Some(pod) = pods.get(&uid).filter(|pod| concerns(pod)) else { continue };
+            let pod = granted(pod, None);
             let how = (&self.sources.writing, self.security.users_of(&uid));
             for error in crate::volumes::refresh(&pod, &self.paths.pod(&uid), &self.facts(&pod), how) {
                 tracing::warn!(%uid, error = crate::report::chain(&error), "a volume keeps its former content");

@@ -102,11 +102,13 @@ impl Pods {
     }
 
     /// Adds a new pod or updates a known pod. Returns whether the pod already had a worker and has changed in more than
-    /// its status.
+    /// its status, or has got the resources that it waited for.
     pub fn upsert(&self, pod: Pod) -> bool {
         let mut inner = lock(&self.inner);
         let live = Uid::of(&pod).and_then(|uid| inner.live.get(&uid));
-        let changed = live.is_some_and(|live| !same_but_status(&live.desired.borrow().pod, &pod));
+        let waits = |pod: &Pod| minipod_proto::resize::pending(pod).is_some();
+        let differs = |old: &Pod| !same_but_status(old, &pod) || waits(old) != waits(&pod);
+        let changed = live.is_some_and(|live| differs(&live.desired.borrow().pod));
         self.put(&mut inner, pod);
         changed
     }

@@ -12,7 +12,7 @@ use std::collections::BTreeMap;
 use std::path::Path;
 
 use minipod_proto::container_id::{IdForm, run_of, split_path};
-use minipod_proto::v1::{ContainerStatus, PinnedImage, Pod};
+use minipod_proto::v1::{ContainerStatus, PinnedImage, Pod, PodSpec};
 use prost::Message;
 use serde::{Deserialize, Serialize};
 
@@ -50,6 +50,8 @@ pub struct Record {
     pub terminal: Option<Terminal>,
     /// The CPU and memory settings of the pod's cgroup.
     pub pod_applied: Option<Resources>,
+    /// Whether [`ContainerRecord::applied`] has the inherited limits. The records of earlier agents lack them.
+    pub has_inherited_limits: bool,
     /// The ids of the images that are mounted as volumes, by volume.
     pub volume_images: BTreeMap<String, String>,
     /// The runs of each container.
@@ -157,6 +159,18 @@ impl Record {
         record
     }
 
+    /// Lets the runs of an earlier agent count as having the limits of `spec`, the pod as that agent knew it. So an
+    /// upgrade resizes and restarts nothing. Returns whether a run has got a limit.
+    pub fn assume_inherited_limits(&mut self, spec: &PodSpec) -> bool {
+        self.has_inherited_limits = true;
+        let mut has_changed = false;
+        for applied in self.containers.values_mut().filter_map(|container| container.applied.as_mut()) {
+            let completed = applied.inheriting(spec);
+            has_changed |= std::mem::replace(applied, completed) != completed;
+        }
+        has_changed
+    }
+
     /// Lets the runs from before a reboot keep the ids that the pod's status has.
     pub fn keep_ids_of(&mut self, pod: &Pod) {
         for (name, attempt) in statuses(pod).filter_map(|status| split_path(&status.container_id)) {
@@ -222,6 +236,7 @@ impl Record {
         self.data_removed = observed.dir && !observed.data;
         self.terminal.clone_from(&observed.terminal);
         self.pod_applied = observed.pod_applied;
+        self.has_inherited_limits = true;
         for (name, container) in &observed.containers {
             let record = self.containers.entry(name.clone()).or_default();
             record.run.clone_from(&container.run);

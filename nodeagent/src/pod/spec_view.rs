@@ -35,9 +35,10 @@ pub fn pod_spec_view(pod: &Pod) -> PodSpecView {
         resize: ResizePolicy::default(),
         helper: None,
     });
+    let containers = init.chain(spec.containers.iter().map(app_view)).chain(debug);
     PodSpecView {
         display_name: format!("{}/{}", pod.namespace(), pod.name()),
-        containers: init.chain(spec.containers.iter().map(app_view)).chain(debug).collect(),
+        containers: containers.map(|it| ContainerSpecView { resources: it.resources.inheriting(spec), ..it }).collect(),
         restart,
         grace_ms: grace_ms(spec.termination_grace_period_seconds.unwrap_or(DEFAULT_GRACE_SECONDS)),
         deletion: None,
@@ -52,8 +53,8 @@ pub fn pod_spec_view(pod: &Pod) -> PodSpecView {
 
 /// The pod with the resources that it may use now.
 ///
-/// While the node lacks the capacity for a change of resources, each container keeps its old resources. They come from
-/// `former`, the pod before the change. If `former` does not have the container, they come from the pod's status.
+/// While the node lacks the capacity for a change of resources, the pod and each container keep their old resources.
+/// They come from `former`, the pod before the change. If `former` does not have them, they come from the pod's status.
 #[must_use]
 pub fn granted(pod: Arc<Pod>, former: Option<&Pod>) -> Arc<Pod> {
     if resize::pending(&pod).is_none() {
@@ -61,6 +62,10 @@ pub fn granted(pod: Arc<Pod>, former: Option<&Pod>) -> Arc<Pod> {
     }
     let mut granted = Pod::clone(&pod);
     let spec = granted.spec_mut();
+    spec.resources = match former {
+        Some(former) => former.spec().resources.clone(),
+        None => resize::granted_pod_level(&pod).map(Box::new),
+    };
     let own = spec.init_containers.iter_mut().filter(|container| pod.spec().helper_run_as(&container.name).is_none());
     for container in own.chain(&mut spec.containers) {
         let before = former.and_then(|former| former.spec().container(&container.name));
@@ -207,6 +212,16 @@ mod tests {
         assert_eq!(cpu(&granted(pod("4", false), Some(&pod("2", false)))), Some(4000));
         assert_eq!(cpu(&granted(pod("4", true), Some(&pod("2", false)))), Some(2000));
         assert_eq!(cpu(&granted(pod("4", true), None)), Some(1000));
+
+        let whole = |cpu: &str, pending: bool| {
+            let mut whole = Pod::clone(&pod("1", pending));
+            whole.spec_mut().resources = resources(cpu).map(Box::new);
+            Arc::new(whole)
+        };
+        let of_pod = |pod: &Pod| pod_spec_view(pod).resources.cpu_request_milli;
+        assert_eq!(of_pod(&granted(whole("4", false), Some(&whole("2", false)))), Some(4000));
+        assert_eq!(of_pod(&granted(whole("4", true), Some(&whole("2", false)))), Some(2000));
+        assert_eq!(of_pod(&granted(whole("4", true), Some(&pod("1", false)))), Some(1000));
     }
 
     #[test]

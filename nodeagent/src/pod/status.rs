@@ -7,6 +7,7 @@ use minipod_proto::Resource;
 use minipod_proto::conditions::is_for_node;
 use minipod_proto::container_id::SCHEME;
 use minipod_proto::helpers::{HANDING_OVER, POD_INITIALIZING, Role};
+use minipod_proto::resize;
 use minipod_proto::v1::{
     Container, ContainerState, ContainerStateRunning, ContainerStateTerminated, ContainerStateWaiting, ContainerStatus,
     ContainerUser, HostIp, LinuxContainerUser, PinnedImage, Pod, PodCondition, PodHelperStatus, PodIp, PodSpec,
@@ -73,6 +74,8 @@ pub fn pod_status(
         container_statuses: of(|kind| kind == Kind::App),
         ephemeral_container_statuses: of(|kind| kind == Kind::Debug),
         qos_class: stored.qos_class,
+        allocated_resources: resize::pod_allocation(pod.spec()),
+        resources: resources_in_force(pod.spec(), view),
         helpers: view
             .helpers
             .iter()
@@ -80,6 +83,13 @@ pub fn pod_status(
             .collect(),
         ..PodStatus::default()
     }
+}
+
+/// CPU and memory of the whole pod. `None` if the pod has neither requests nor limits.
+fn resources_in_force(spec: &PodSpec, view: &PodView) -> Option<Box<ResourceRequirements>> {
+    let stated = resize::pod_resources(spec);
+    let in_force = view.applied.map(|applied| applied.within(&stated)).unwrap_or(stated);
+    (!in_force.requests.is_empty() || !in_force.limits.is_empty()).then(|| Box::new(in_force))
 }
 
 /// Gives the status of a helper's version the helper's names, and the restarts of all its versions.
@@ -312,7 +322,7 @@ mod tests {
     #[test]
     fn transition_times_change_with_the_status_only_and_conditions_of_others_are_theirs_to_tell() {
         // These conditions say that something was in progress at the last report. It is over by now.
-        let over = [sandbox_restart::RESTARTING, minipod_proto::resize::IN_PROGRESS];
+        let over = [sandbox_restart::RESTARTING, resize::IN_PROGRESS];
         let pod = pod_with(&[("PodScheduled", "True"), (over[0], "True"), (over[1], "True")], &[]);
         let facts = StatusFacts::default();
         let first = pod_status(&pod, &view(false), &facts, &PodStatus::default(), 10_000);

@@ -377,7 +377,8 @@ fn prepare_empty_dir(
         let stated = source.size_limit.parse::<Quantity>().ok().filter(|limit| limit.sign() > 0);
         let stated = stated.and_then(|limit| u64::try_from(limit.value_ceil()).ok());
         let size = stated.into_iter().chain(room()).min().map(|bytes| format!("size={bytes}"));
-        let (owner, mode) = (memory_owner(users, group), open_mode(group));
+        // As in Kubernetes, only a volume in memory has the sticky bit. A new `subPath` gets the volume's mode.
+        let (owner, mode) = (memory_owner(users, group), open_mode(group) | 0o1000);
         let ids = [("uid", owner.user), ("gid", owner.group)];
         let ids = ids.into_iter().filter_map(|(name, id)| Some(format!("{name}={}", id?)));
         let options: Vec<String> = [format!("mode={mode:o}")].into_iter().chain(size).chain(ids).collect();
@@ -496,7 +497,7 @@ mod tests {
             prepare(&pod(medium, limit)).expect("prepare again");
             assert!(paths.volume("v").join("kept").exists(), "a second time changes nothing");
             let mode = paths.volume("v").metadata().expect("metadata").permissions().mode();
-            assert_eq!(mode & 0o7777, 0o777);
+            assert_eq!(mode & 0o7777, if medium == "Memory" { 0o1777 } else { 0o777 });
             if medium == "Memory" {
                 let too_much = vec![0_u8; 2 << 20];
                 assert!(std::fs::write(paths.volume("v").join("big"), too_much).is_err(), "the limit holds");
@@ -614,7 +615,12 @@ mod tests {
                     (meta.uid(), meta.gid(), format!("{:o}", meta.mode() & 0o7777))
                 };
                 prepare_for(&pod, &paths, None).expect("prepare (needs root)");
-                let mode = if group.is_some() { "2777" } else { "777" };
+                let mode = match (medium, group) {
+                    ("Memory", Some(_)) => "3777",
+                    ("Memory", None) => "1777",
+                    (_, Some(_)) => "2777",
+                    (_, None) => "777",
+                };
                 assert_eq!(told(), (0, group.map_or(0, |group| u32::try_from(group).expect("an id")), mode.to_owned()));
                 chown(&volume, Some(70), Some(71)).expect("chown");
                 std::fs::set_permissions(&volume, Permissions::from_mode(0o700)).expect("chmod");

@@ -120,6 +120,38 @@ pub(crate) async fn format_if_blank(volume: &VolumeDescription) -> Result<(), Mo
     }
 }
 
+/// The name of the file system on a disk, such as `ext4`.
+pub(crate) async fn type_of(disk: &Path) -> Result<String, MountError> {
+    let mut probe = Command::new("blkid");
+    probe.args(["-p", "-s", "TYPE", "-o", "value", "--"]).arg(disk).stdin(Stdio::null());
+    match run(probe).await? {
+        output if output.status.success() => Ok(String::from_utf8_lossy(&output.stdout).trim().to_owned()),
+        output => Err(MountError::Unfit(format!("blkid {}: {}", disk.display(), words_of(&output)))),
+    }
+}
+
+/// The command that lets a mounted file system fill its disk. `None` if this type of file system has none.
+pub(crate) fn growth_command(fs_type: &str, disk: &Path, mount_point: &Path) -> Option<Command> {
+    let (program, arguments, subject): (_, &[&str], _) = match fs_type {
+        "ext3" | "ext4" => ("resize2fs", &[], disk),
+        "xfs" => ("xfs_growfs", &["-d"], mount_point),
+        "btrfs" => ("btrfs", &["filesystem", "resize", "max"], mount_point),
+        _ => return None,
+    };
+    let mut command = Command::new(program);
+    command.args(arguments).arg(subject).stdin(Stdio::null());
+    Some(command)
+}
+
+/// Runs a command of [`growth_command`].
+pub(crate) async fn grow(command: Command) -> Result<(), MountError> {
+    let program = command.as_std().get_program().to_string_lossy().into_owned();
+    match run(command).await? {
+        output if output.status.success() => Ok(()),
+        output => Err(MountError::Unfit(format!("{program}: {}", words_of(&output)))),
+    }
+}
+
 async fn is_blank(disk: String) -> Result<bool, MountError> {
     blocking(move || {
         let mut start = Vec::new();
@@ -148,7 +180,7 @@ async fn run(mut command: Command) -> Result<Output, MountError> {
         ErrorKind::NotFound => MountError::Unfit(format!("this node lacks the program {program}: install it")),
         _ => MountError::Unfit(format!("run {program}: {error}")),
     };
-    let child = command.process_group(0).stdout(Stdio::null()).stderr(Stdio::piped()).spawn().map_err(failed)?;
+    let child = command.process_group(0).stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().map_err(failed)?;
     let mut group = ProcessGroup(child.id().map(|id| Pid::from_raw(id.cast_signed())));
     let output = child.wait_with_output().await.map_err(failed);
     group.0.take();
@@ -200,5 +232,19 @@ mod tests {
         let formatted = read();
         format_if_blank(&volume).await.expect("left alone");
         assert!(formatted != content && read() == formatted);
+        assert_eq!(type_of(disk.path()).await.expect("a file system"), "ext4");
+    }
+
+    #[test]
+    fn each_file_system_grows_by_its_own_program() {
+        for (fs_type, expected) in [
+            ("ext4", Some(r#""resize2fs" "/dev/x""#)),
+            ("xfs", Some(r#""xfs_growfs" "-d" "/m""#)),
+            ("btrfs", Some(r#""btrfs" "filesystem" "resize" "max" "/m""#)),
+            ("vfat", None),
+        ] {
+            let command = growth_command(fs_type, Path::new("/dev/x"), Path::new("/m"));
+            assert_eq!(command.map(|command| format!("{:?}", command.as_std())).as_deref(), expected);
+        }
     }
 }

@@ -1,5 +1,6 @@
 //! Directories and disks that the user brings, and ephemeral claims.
 
+use minipod_proto::Kind;
 use minipod_proto::v1::PersistentVolumeClaim;
 use minipod_tests::cluster::Cluster;
 use minipod_tests::storage::{pod_with_claim, pod_with_volume, shell, volume_reader, volume_with_claim};
@@ -27,9 +28,24 @@ async fn pods_use_the_directories_and_disks_of_a_node_and_the_data_stays() {
         cluster.create_all(&volume_with_claim(name, &source, ONE_NODE)).await;
         cluster.create(with_group(pod_with_claim(name, "a", name))).await;
     }
+    // A mounted ext4 grows only with CAP_SYS_RESOURCE, which many containers lack.
+    let growing = LoopDevice::new();
+    growing.enlarge(128);
+    let btrfs = local(&format!("{}, fsType: btrfs", growing.path));
+    cluster.create_all(&volume_with_claim("growing", &btrfs, ONE_NODE)).await;
+    cluster.create(pod_with_claim("growing", "a", "growing")).await;
     cluster.until_said(&["why", "dir"], "does not exist on this node").await;
     std::fs::create_dir(&dir).expect("the agent has not made it");
     cluster.create(volume_reader("a")).await;
+    shell(&cluster, "growing", "true").await;
+    growing.enlarge(256);
+    for name in ["dir", "growing"] {
+        cluster.until_said(&["patch", "pv", name, "-p", "{spec: {capacity: {storage: 2Gi}}}"], "patched").await;
+        let pending = r#"{"status": {"allocatedResourceStatuses": {"storage": "NodeResizePending"}}}"#;
+        cluster.client().patch_status(Kind::PersistentVolumeClaim, "default", name, pending).await.expect("patched");
+        cluster.until_said(&["get", "pvc", name, "-o", "jsonpath={.status.capacity.storage}"], "2Gi").await;
+    }
+    assert_eq!(shell(&cluster, "growing", "echo $(($(stat -fc '%b * %S' /data) >> 20))").await, "256");
     for (name, group) in [("dir", "4321"), ("disk", "4321"), ("made", "0")] {
         assert_eq!(shell(&cluster, name, "echo kept > /data/file; stat -c %g /data/file").await, group, "{name}");
         assert_eq!(shell(&cluster, "reader-a", &format!("cat /data/*/volumes/*/{name}/file")).await, "kept");

@@ -11,7 +11,7 @@ use minipod_tests::cluster::text;
 /// A block device of 8 MiB of zeros.
 struct LoopDevice {
     path: String,
-    _file: tempfile::NamedTempFile,
+    file: tempfile::NamedTempFile,
 }
 
 impl LoopDevice {
@@ -20,7 +20,12 @@ impl LoopDevice {
         file.as_file().set_len(8 << 20).expect("grown");
         let made = Command::new("losetup").args(["--find", "--show"]).arg(file.path()).output().expect("losetup");
         assert!(made.status.success(), "{}", text(&made.stderr));
-        LoopDevice { path: text(&made.stdout).trim().to_owned(), _file: file }
+        LoopDevice { path: text(&made.stdout).trim().to_owned(), file }
+    }
+
+    fn enlarge(&self, mebibytes: u64) {
+        self.file.as_file().set_len(mebibytes << 20).expect("grown");
+        assert!(Command::new("losetup").args(["--set-capacity", &self.path]).status().expect("losetup").success());
     }
 }
 

@@ -69,7 +69,7 @@ fn of_claim(view: &dyn ClusterView, pod: &Pod, name: &str) -> Result<Described, 
         PersistentVolumeSpec { csi: Some(source), .. } => {
             let mut described = with_driver(view, pod, base, source)?;
             let csi = described.volume.csi.get_or_insert_default();
-            csi.awaits_expansion = expansion::awaits_node(claim);
+            csi.awaits_expansion = claim.awaits_node_expansion();
             csi.size_bytes = expansion::size_on_nodes(claim, &persistent);
             if csi.size_bytes > 0 {
                 csi.expand_secrets = secret(view, source.node_expand_secret_ref.as_ref())?;
@@ -77,7 +77,14 @@ fn of_claim(view: &dyn ClusterView, pod: &Pod, name: &str) -> Result<Described, 
             return Ok(described);
         }
         PersistentVolumeSpec { local: Some(local), .. } => {
-            VolumeDescription { local_path: local.path.clone(), fs_type: local.fs_type().to_owned(), ..base }
+            let grow_to_bytes =
+                if claim.awaits_node_expansion() { expansion::size_on_nodes(claim, &persistent) } else { 0 };
+            VolumeDescription {
+                local_path: local.path.clone(),
+                fs_type: local.fs_type().to_owned(),
+                grow_to_bytes,
+                ..base
+            }
         }
         PersistentVolumeSpec { nfs: Some(nfs), .. } if !base.block => with_share(base, nfs),
         PersistentVolumeSpec { host_path: Some(source), .. } if !base.block => {

@@ -15,17 +15,9 @@ const NOT_ON_NODES: &str = "volume.kubernetes.io/node-expansion-not-required";
 /// The most characters of a driver's error in a claim.
 const MESSAGE_CHARS: usize = 1024;
 
-/// Whether the claim waits for a node. Older resizers set only the condition.
-pub(super) fn awaits_node(claim: &PersistentVolumeClaim) -> bool {
-    claim.status.as_ref().is_some_and(|status| match status.allocated_resource_statuses.get(STORAGE) {
-        Some(state) => state == "NodeResizePending" || state == IN_PROGRESS,
-        None => status.conditions.iter().any(|condition| condition.r#type == PENDING),
-    })
-}
-
 /// The bytes that a node has to expand the volume to, or 0. The other nodes of a shared volume follow the first one.
 pub(super) fn size_on_nodes(claim: &PersistentVolumeClaim, volume: &Volume) -> i64 {
-    let size = if awaits_node(claim) {
+    let size = if claim.awaits_node_expansion() {
         volume.size()
     } else if claim.is_for_many_nodes() && !claim.meta().annotations.contains_key(NOT_ON_NODES) {
         claim.status.as_ref().and_then(|status| status.capacity.get(STORAGE)?.parse().ok())
@@ -50,7 +42,7 @@ pub fn record(
     report: &ExpansionReport,
     now: Time,
 ) -> Option<PersistentVolumeClaim> {
-    let size = volume.size().filter(|size| awaits_node(claim) && size.value_ceil() == report.size_bytes)?;
+    let size = volume.size().filter(|size| claim.awaits_node_expansion() && size.value_ceil() == report.size_bytes)?;
     let mut next = claim.clone();
     let status = next.status.get_or_insert_default();
     if report.error.is_empty() {

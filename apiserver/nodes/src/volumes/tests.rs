@@ -99,6 +99,15 @@ fn the_drivers_policy_decides_about_the_group() {
 }
 
 #[test]
+fn a_local_volume_grows_only_while_its_claim_waits_for_that() {
+    let of_driver = "csi: {driver: d, volumeHandle: h, fsType: ext4, nodeStageSecretRef: {namespace: admin, name: s}}";
+    let mut objects = Objects::with(of_driver, "local: {path: /dev/x}");
+    assert_eq!(objects.describe("v").expect("described").grow_to_bytes, 1024);
+    objects.0[1] = Objects::with("NodeResizePending", "NodeResizeInfeasible").0.remove(1);
+    assert_eq!(objects.describe("v").expect("described").grow_to_bytes, 0);
+}
+
+#[test]
 fn only_a_report_about_the_present_size_ends_an_expansion() {
     let objects = Objects::with("", "");
     let claim = objects.0[1].as_claim().expect("a claim");
@@ -110,7 +119,7 @@ fn only_a_report_about_the_present_size_ends_an_expansion() {
     assert_eq!(after(claim, 512, "", false), None);
     let failed = after(claim, 1024, "busy", false).expect("a condition");
     assert_eq!(after(&failed, 1024, "busy again", false), None);
-    assert!(!expansion::awaits_node(&after(&failed, 1024, "too large", true).expect("the end")));
+    assert!(!after(&failed, 1024, "too large", true).expect("the end").awaits_node_expansion());
     let mut changed = failed.clone();
     changed.status.get_or_insert_default().allocated_resources.insert("storage".into(), "1Ki".into());
     changed
@@ -120,7 +129,7 @@ fn only_a_report_about_the_present_size_ends_an_expansion() {
         .get_or_insert_default()
         .requests
         .insert("storage".into(), "9".into());
-    assert!(!expansion::awaits_node(&after(&changed, 1024, "busy", false).expect("given up")));
+    assert!(!after(&changed, 1024, "busy", false).expect("given up").awaits_node_expansion());
     let done = after(&failed, 1024, "", false).and_then(|claim| claim.status).expect("a status");
     assert!(done.capacity["storage"] == "1Ki" && done.conditions.is_empty(), "{done:?}");
     assert!(done.allocated_resource_statuses.is_empty());

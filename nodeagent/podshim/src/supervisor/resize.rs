@@ -24,16 +24,14 @@ impl Supervisor {
         let runs = request.containers.iter().filter_map(|change| {
             let container = self.containers.get(&change.name)?;
             let is_alive = container.attempt() == change.attempt && container.may_have_processes();
-            is_alive.then(|| (container.group().clone(), change.limits.clone().unwrap_or_default()))
+            is_alive.then(|| (&change.name, container.group().clone(), change.limits.clone().unwrap_or_default()))
         });
-        let runs: Vec<(Group, Limits)> = runs.collect();
-        for (subject, group, limits) in request
-            .pod
-            .iter()
-            .map(|limits| ("the pod", &self.pod_group, limits))
-            .chain(runs.iter().map(|(group, limits)| ("the container", group, limits)))
-        {
-            check_memory(subject, group, limits)?;
+        let runs: Vec<(&String, Group, Limits)> = runs.collect();
+        if let Some(limits) = &request.pod {
+            check_memory("pod", &self.pod_group, limits)?;
+        }
+        for (name, group, limits) in &runs {
+            check_memory(&format!("container {name:?}"), group, limits)?;
         }
         let set = |group: &Group, limits: &Limits| {
             group.replace_limits(limits).map_err(|error: FileError| cgroup_refused(&error))
@@ -41,7 +39,7 @@ impl Supervisor {
         if let Some(limits) = &request.pod {
             set(&self.pod_group, &self.pod_group.at_least(limits))?;
         }
-        for (group, limits) in &runs {
+        for (_, group, limits) in &runs {
             set(group, limits)?;
         }
         if let Some(limits) = &request.pod {
@@ -69,8 +67,10 @@ fn check_memory(subject: &str, group: &Group, limits: &Limits) -> Result<(), Ref
     if used <= limit || group.memory_limit_bytes().is_some_and(|present| present <= limit) {
         return Ok(());
     }
+    // Programs match these words of the kubelet.
     let why = format!(
-        "attempting to set the memory limit of {subject} ({limit} bytes) below its current usage ({used} bytes)"
+        "attempting to set {subject} memory limit ({limit}) below current usage ({used}): a limit below its current \
+         usage would kill processes, so the node tries again later"
     );
     Err(refused("resize the pod", "", Fault::Container).because(&why))
 }

@@ -140,6 +140,11 @@ impl Supervisor {
         }
         let group = self.pod_group.child(PAUSE_GROUP);
         let limits = spec.limits.clone().unwrap_or_default();
+        // The cgroup of an earlier sandbox still exists, and the pod may have been resized since. Higher limits need
+        // another order of writes than those of a new cgroup.
+        if self.sandbox.attempt() > 0 && !self.pod_group.directories().is_empty() {
+            self.pod_group.replace_limits(&limits).map_err(|error| cgroup_refused(&error))?;
+        }
         let created = self.pod_group.create(&limits).and_then(|()| group.create(&Limits::default()));
         let joins = created.and_then(|()| group.join_files()).map_err(|error| cgroup_refused(&error))?;
         let mut namespaces = own_namespaces(&spec);

@@ -254,8 +254,8 @@ pub(super) async fn resize(job: &Job, runs: &[(String, u32)]) -> Result<StepOutp
     let (mut containers, mut applied) = (Vec::new(), Vec::new());
     for (name, attempt) in runs {
         let container = container(job, name)?;
-        let resources = Resources::of(container.resources.as_ref());
-        let limits = Some(Resources::of_cgroup(job.pod.spec(), &container).limits());
+        let resources = Resources::of_cgroup(job.pod.spec(), &container);
+        let limits = Some(resources.limits());
         containers.push(ResizeContainer { name: name.clone(), attempt: *attempt, limits });
         applied.push((name.clone(), *attempt, resources));
     }

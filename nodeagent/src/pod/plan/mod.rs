@@ -462,7 +462,7 @@ impl Planner<'_> {
     }
 
     /// Plans the start of the container if it is not live, its back-off is over, its image is ready, and it does not
-    /// have to wait for a higher memory limit of the pod.
+    /// have to wait for a higher limit of the pod.
     fn start(&mut self, container: &ContainerSpecView, why: &'static str) {
         let observed = self.observed.container(&container.name);
         if self.observed.is_live(&container.name) || resize::waits_for_room(container, self.spec, self.observed) {

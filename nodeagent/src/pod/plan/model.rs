@@ -496,6 +496,8 @@ pub struct ObservedPod {
     pub pod_applied: Option<Resources>,
     /// Why the newest change of resources has failed. Empty if it has not.
     pub resize_error: String,
+    /// Whether a resize has begun and is not complete yet. Not saved: the next agent sees the differences itself.
+    pub is_resizing: bool,
     /// The end of the pod's lease, the API server's permission to run. No container starts after this time. `None` if
     /// the pod needs no lease: only pods that move when their node is lost do.
     pub lease_until_ms: Option<u64>,

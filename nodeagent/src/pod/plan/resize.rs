@@ -21,13 +21,13 @@ pub enum Change {
 pub fn change(container: &ContainerSpecView, observed: &ObservedContainer) -> Change {
     let Some(current) = observed.applied else { return Change::None };
     let desired = container.resources;
-    let cpu = |all: Resources| (all.cpu_request_milli, all.cpu_limit_milli);
-    let memory = |all: Resources| (all.memory_request_bytes, all.memory_limit_bytes);
+    let cpu = |all: Resources| (all.cpu_request_milli, all.cpu_ceiling_milli());
+    let memory = |all: Resources| (all.memory_request_bytes, all.memory_ceiling_bytes());
     let (cpu_differs, memory_differs) = (cpu(current) != cpu(desired), memory(current) != memory(desired));
     let policy = container.resize;
     if (cpu_differs && policy.cpu_restarts) || (memory_differs && policy.memory_restarts) {
         Change::Restart
-    } else if cpu_differs || memory_differs {
+    } else if current != desired {
         Change::InPlace
     } else {
         Change::None
@@ -40,41 +40,71 @@ pub fn pod_differs(spec: &PodSpecView, observed: &ObservedPod) -> bool {
     observed.sandbox == SandboxState::Up && observed.pod_applied.is_some_and(|current| current != spec.resources)
 }
 
-/// Whether the container's start has to wait until the pod's memory limit has been raised. For example, a container
-/// grows to 2 GiB while the pod's cgroup still has 1 GiB: the kernel would kill the container at 1 GiB.
+/// Whether `limit` allows more than `other`. `None` is no limit.
+fn exceeds(limit: Option<u64>, other: Option<u64>) -> bool {
+    limit.unwrap_or(u64::MAX) > other.unwrap_or(u64::MAX)
+}
+
+/// Whether the container's start has to wait until a limit of the pod has been raised. For example, a container grows
+/// to 2 GiB while the pod's cgroup still has 1 GiB: the kernel would kill the container at 1 GiB. With cgroup version
+/// 1, the kernel also refuses a CPU limit above that of the pod.
 ///
-/// A container that fits into the pod's present limit does not wait, because the change of that limit may never
-/// succeed.
+/// The change of the pod's limits may never succeed. So a container that fits into the present limits does not wait,
+/// and after a failure no container waits for CPU.
 #[must_use]
 pub fn waits_for_room(container: &ContainerSpecView, spec: &PodSpecView, observed: &ObservedPod) -> bool {
-    let limit = |all: Resources| all.memory_limit_bytes;
-    let Some(current) = observed.pod_applied.and_then(limit) else { return false };
+    let Some(current) = observed.pod_applied else { return false };
+    let lacks = |limit: fn(&Resources) -> Option<u64>| {
+        let needed = limit(&container.resources);
+        needed.is_some() && exceeds(needed, limit(&current)) && exceeds(limit(&spec.resources), limit(&current))
+    };
+    let lacks_cpu = observed.resize_error.is_empty() && lacks(Resources::cpu_ceiling_milli);
     let is_changed = observed.container(&container.name).applied != Some(container.resources);
-    let grows = limit(spec.resources).is_none_or(|wanted| wanted > current);
-    is_changed && grows && limit(container.resources).is_some_and(|container_limit| container_limit > current)
+    is_changed && (lacks_cpu || lacks(Resources::memory_ceiling_bytes))
+}
+
+/// Whether a lower limit of the pod has to wait for a container that has its old limits and cannot get others now,
+/// because it is about to restart or is just starting. Such a container still uses its memory, and with cgroup version
+/// 1 the kernel refuses a CPU limit below that of a container.
+fn waits_for_old_run(spec: &PodSpecView, observed: &ObservedPod) -> bool {
+    let Some(current) = observed.pod_applied else { return false };
+    let shrinks = |limit: fn(&Resources) -> Option<u64>| exceeds(limit(&current), limit(&spec.resources));
+    let is_in_the_way = |container: &ContainerSpecView| match change(container, observed.container(&container.name)) {
+        Change::None => false,
+        Change::InPlace => observed.is_starting(&container.name),
+        Change::Restart => observed.is_live(&container.name),
+    };
+    (shrinks(Resources::cpu_ceiling_milli) || shrinks(Resources::memory_ceiling_bytes))
+        && spec.containers.iter().any(is_in_the_way)
 }
 
 /// Whether a change of the pod's cgroup alone comes from its helpers. For users that is no resize, unless it fails.
-#[must_use]
-pub fn follows_helpers(observed: &ObservedPod) -> bool {
-    observed.resize_error.is_empty() && observed.containers.values().any(|container| container.helper.is_some())
+fn follows_helpers(observed: &ObservedPod) -> bool {
+    !observed.is_resizing
+        && observed.resize_error.is_empty()
+        && observed.containers.values().any(|container| container.helper.is_some())
 }
 
-/// Whether a change of the pod's resources is not complete yet.
+/// Whether a change of the pod's resources is not complete yet. A container that restarts for the change has to run
+/// again first.
 #[must_use]
 pub fn is_in_progress(spec: &PodSpecView, observed: &ObservedPod) -> bool {
-    let running =
-        |container: &&ContainerSpecView| observed.container(&container.name).run.as_ref().is_some_and(Run::is_running);
-    let mut running = spec.containers.iter().filter(running);
-    (pod_differs(spec, observed) && !follows_helpers(observed))
-        || running.any(|container| change(container, observed.container(&container.name)) != Change::None)
+    let is_pending = |container: &ContainerSpecView| {
+        let state = observed.container(&container.name);
+        let differs = change(container, state) != Change::None;
+        let ended = state.run.as_ref().and_then(Run::ended).filter(|_| container.helper.is_none());
+        let is_between_runs = ended.is_some_and(|ended| ended.restart && container.restarts(ended));
+        (differs && observed.is_live(&container.name)) || (is_between_runs && (differs || observed.is_resizing))
+    };
+    (pod_differs(spec, observed) && !follows_helpers(observed)) || spec.containers.iter().any(is_pending)
 }
 
 impl Planner<'_> {
     /// Plans a single step that changes all limits of the containers and of the pod that differ from the desired ones.
     /// While this step runs, the planner asks for no second one.
     pub(super) fn resize(&mut self) {
-        if self.observed.in_flight.iter().any(|step| matches!(step, Step::Resize { .. })) {
+        let is_under_way = self.observed.in_flight.iter().any(|step| matches!(step, Step::Resize { .. }));
+        if is_under_way || waits_for_old_run(self.spec, self.observed) {
             return;
         }
         let runs: Vec<(String, u32)> = self

@@ -106,12 +106,16 @@ fn rules(options: &str) -> Vec<RestartRule> {
     options.split(',').filter_map(rule).collect()
 }
 
-/// Parses resources: `app:x+cpu500,memory64` is a request of 500 thousandths of a CPU and a limit of 64 MiB.
+/// Parses resources: `app:x+cpu500,memory64` is a request of 500 thousandths of a CPU and a limit of 64 MiB. `quota500`
+/// is a limit of CPU, and `pod-quota500` and `pod-memory64` are limits that a container inherits.
 fn resources(options: &str) -> Resources {
     let number = |name: &str| options.split(',').find_map(|word| word.strip_prefix(name)?.parse::<u64>().ok());
     Resources {
         cpu_request_milli: number("cpu"),
+        cpu_limit_milli: number("quota"),
         memory_limit_bytes: number("memory").map(|mebibytes| mebibytes << 20),
+        inherited_cpu_milli: number("pod-quota"),
+        inherited_memory_bytes: number("pod-memory").map(|mebibytes| mebibytes << 20),
         ..Resources::default()
     }
 }
@@ -165,6 +169,7 @@ fn parse_seen(observed: &mut ObservedPod, spec: &PodSpecView, words: &[&str]) {
             ("etc", attempt) => observed.etc_attempt = attempt.parse().expect("etc attempt"),
             ("volumes", on) => observed.volumes = on == "yes",
             ("all", options) => observed.pod_applied = Some(resources(options)),
+            ("resizing", _) => observed.is_resizing = true,
             ("resize-error", text) => observed.resize_error = text.to_owned(),
             ("succeeded", at) => observed.terminal = Some(terminal(true, at)),
             ("evicted", times) => {

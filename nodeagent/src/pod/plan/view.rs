@@ -114,6 +114,8 @@ pub struct PodView {
     pub containers: Vec<ContainerView>,
     /// The status of each version of a helper, without its image and its time.
     pub helpers: Vec<PodHelperStatus>,
+    /// CPU and memory of the pod's cgroup, while the pod has a sandbox.
+    pub applied: Option<Resources>,
 }
 
 /// Computes the status to report.
@@ -164,7 +166,8 @@ pub fn pod_view(spec: &PodSpecView, observed: &ObservedPod, terminal: Option<&Te
     if spec.shutdown_ms.is_some() && !ending {
         note_shutdown(&mut conditions, spec, observed);
     }
-    PodView { phase, reason, message, conditions, containers, helpers }
+    let applied = observed.pod_applied.filter(|_| observed.sandbox == SandboxState::Up);
+    PodView { phase, reason, message, conditions, containers, helpers, applied }
 }
 
 fn helper_status(

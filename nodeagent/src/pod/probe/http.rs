@@ -1,12 +1,15 @@
 //! Sends HTTP requests to containers in the same way as the kubelet: it uses a new connection for each request, follows
 //! redirects only within the same host, and accepts any certificate.
 
+use std::future::poll_fn;
 use std::io;
 use std::pin::{Pin, pin};
 use std::sync::OnceLock;
 use std::task::{Context, Poll, Waker, ready};
+use std::time::Duration;
 
 use futures_util::future::{Either, select};
+use hyper::body::{Body, Incoming};
 use hyper_util::rt::TokioIo;
 use minipod_nodeagent_gateway::Connectors;
 use reqwest::header::{ACCEPT, CONNECTION, HOST, HeaderMap, HeaderValue, LOCATION, USER_AGENT};
@@ -22,26 +25,39 @@ const MAX_REDIRECTS: usize = 10;
 /// `1.37` is the Kubernetes release whose pods this agent supports.
 const PROBE_USER_AGENT: &str = concat!("kube-probe/1.37 minipod-probe/", env!("CARGO_PKG_VERSION"));
 
-/// Requests a URL and follows redirects within the URL's host. Returns the status of the last answer. A redirect to
-/// another host is returned and not followed.
+/// The most of a body that is kept for an event.
+const MAX_BODY_BYTES: usize = 512;
+/// The longest wait for a body. The body is only for an event, so a slow one must not fail the probe.
+const BODY_PATIENCE: Duration = Duration::from_millis(100);
+
+/// The answer of a server.
+#[derive(Debug)]
+pub struct Answer {
+    /// The status of the answer.
+    pub status: StatusCode,
+    /// The beginning of the body of a redirect that is not followed. Otherwise empty.
+    pub body: String,
+    /// The redirect to follow.
+    next: Option<Url>,
+}
+
+/// Requests a URL and follows redirects within the URL's host. Returns the last answer. A redirect to another host is
+/// returned and not followed.
 ///
 /// # Errors
 /// When there is no answer. The text says why.
-pub async fn get(url: &str, headers: &HeaderMap) -> Result<StatusCode, String> {
+pub async fn get(url: &str, headers: &HeaderMap) -> Result<Answer, String> {
     let mut url = Url::parse(url).map_err(|error| format!("{url}: {error}"))?;
     for _ in 0..=MAX_REDIRECTS {
-        let (status, location) = send(&url, headers).await?;
-        let is_redirect = matches!(status.as_u16(), 301 | 302 | 303 | 307 | 308);
-        let next = location.filter(|_| is_redirect).and_then(|location| url.join(location.to_str().ok()?).ok());
-        match next {
-            Some(next) if next.host_str() == url.host_str() => url = next,
-            _ => return Ok(status),
+        match send(&url, headers).await? {
+            Answer { next: Some(next), .. } => url = next,
+            answer => return Ok(answer),
         }
     }
     Err(format!("{url}: too many redirects"))
 }
 
-async fn send(url: &Url, headers: &HeaderMap) -> Result<(StatusCode, Option<HeaderValue>), String> {
+async fn send(url: &Url, headers: &HeaderMap) -> Result<Answer, String> {
     let mut headers = headers.clone();
     for (name, value) in [(USER_AGENT, PROBE_USER_AGENT), (ACCEPT, "*/*"), (CONNECTION, "close")] {
         headers.entry(name).or_insert(HeaderValue::from_static(value));
@@ -57,29 +73,56 @@ async fn send(url: &Url, headers: &HeaderMap) -> Result<(StatusCode, Option<Head
     *request.headers_mut() = headers;
     let host = host.trim_matches(['[', ']']);
     let stream = nobody::connect(host, port).await.map_err(|error| failed(&error))?;
-    let head = if url.scheme() == "http" {
-        exchange(stream, request).await
+    let answer = if url.scheme() == "http" {
+        exchange(stream, url, request).await
     } else {
         let name = ServerName::try_from(host.to_owned()).map_err(|error| failed(&error))?;
-        exchange(tls()?.http1.connect(name, stream).await.map_err(|error| failed(&error))?, request).await
+        exchange(tls()?.http1.connect(name, stream).await.map_err(|error| failed(&error))?, url, request).await
     };
-    let head = head.map_err(|error| failed(&error))?;
-    Ok((head.status, head.headers.get(LOCATION).cloned()))
+    answer.map_err(|error| failed(&error))
 }
 
 /// This does not use reqwest, which fails if the answer arrives before the request was sent. Simple servers, such as a
 /// single line of shell, answer in this way.
 async fn exchange(
     stream: impl AsyncRead + AsyncWrite + Unpin,
+    url: &Url,
     request: http::Request<String>,
-) -> hyper::Result<http::response::Parts> {
+) -> hyper::Result<Answer> {
     let (mut sender, connection) = hyper::client::conn::http1::handshake(TokioIo::new(WriteFirst::new(stream))).await?;
+    let talk = async {
+        let (head, body) = sender.send_request(request).await?.into_parts();
+        let next = redirect_within_host(url, &head);
+        let body =
+            if head.status.is_redirection() && next.is_none() { beginning_of(body).await } else { String::new() };
+        Ok::<_, hyper::Error>(Answer { status: head.status, body, next })
+    };
     // If the connection fails, `send_request` returns the error.
-    let answer = match select(pin!(sender.send_request(request)), pin!(connection)).await {
+    match select(pin!(talk), pin!(connection)).await {
         Either::Left((answer, _)) => answer,
         Either::Right((_, answer)) => answer.await,
+    }
+}
+
+fn redirect_within_host(url: &Url, head: &http::response::Parts) -> Option<Url> {
+    let location =
+        head.headers.get(LOCATION).filter(|_| matches!(head.status.as_u16(), 301 | 302 | 303 | 307 | 308))?;
+    url.join(location.to_str().ok()?).ok().filter(|next| next.host_str() == url.host_str())
+}
+
+async fn beginning_of(mut body: Incoming) -> String {
+    let mut bytes = Vec::new();
+    let read = async {
+        while bytes.len() < MAX_BODY_BYTES
+            && let Some(Ok(frame)) = poll_fn(|cx| Pin::new(&mut body).poll_frame(cx)).await
+        {
+            bytes.extend_from_slice(&frame.into_data().unwrap_or_default());
+        }
     };
-    Ok(answer?.into_parts().0)
+    // After the timeout, the part that has arrived is enough.
+    let _ = tokio::time::timeout(BODY_PATIENCE, read).await;
+    bytes.truncate(MAX_BODY_BYTES);
+    String::from_utf8_lossy(&bytes).trim_end().to_owned()
 }
 
 /// As in Kubernetes, a probe tests whether the server answers, not whether its certificate is valid.
@@ -160,7 +203,11 @@ mod tests {
                 }
             });
             for round in 0..100 {
-                assert_eq!(get(&url, &HeaderMap::new()).await, Ok(StatusCode::OK), "round {round}, it waits: {waits}");
+                assert_eq!(
+                    get(&url, &HeaderMap::new()).await.map(|it| it.status),
+                    Ok(StatusCode::OK),
+                    "round {round}, it waits: {waits}"
+                );
             }
         }
     }
@@ -179,5 +226,27 @@ mod tests {
         drop(listener);
         let why = get(&url, &HeaderMap::new()).await.expect_err("nobody listens");
         assert!(why.contains("refused"), "{why}");
+    }
+
+    #[tokio::test]
+    async fn a_redirect_to_another_host_has_the_beginning_of_its_body() {
+        let long = "x".repeat(2 * MAX_BODY_BYTES);
+        // The last body never ends.
+        for (length, sent, kept) in
+            [(6, "Found\n", "Found"), (long.len(), long.as_str(), &long[..MAX_BODY_BYTES]), (99, "slow", "slow")]
+        {
+            let listener = TcpListener::bind("127.0.0.1:0").await.expect("bind");
+            let url = format!("http://{}/", listener.local_addr().expect("address"));
+            let text =
+                format!("HTTP/1.1 302 Found\r\nLocation: http://a.invalid/\r\nContent-Length: {length}\r\n\r\n{sent}");
+            tokio::spawn(async move {
+                let (mut stream, _) = listener.accept().await.expect("a connection");
+                stream.write_all(text.as_bytes()).await.expect("answered");
+                // An error means that the client has closed the connection.
+                let _ = stream.read_to_end(&mut Vec::new()).await;
+            });
+            let answer = get(&url, &HeaderMap::new()).await.expect("an answer");
+            assert_eq!((answer.status, answer.body.as_str()), (StatusCode::FOUND, kept));
+        }
     }
 }

@@ -7,7 +7,6 @@ use minipod_proto::v1::int_or_string::Value as Port;
 use minipod_proto::v1::{
     Container, ExecAction, GrpcAction, HttpGetAction, IntOrString, LifecycleHandler, Probe, TcpSocketAction,
 };
-use reqwest::StatusCode;
 use reqwest::header::{HeaderMap, HeaderName, HeaderValue};
 use tokio::time::timeout;
 use tonic_health::pb::HealthCheckRequest;
@@ -15,6 +14,7 @@ use tonic_health::pb::health_check_response::ServingStatus;
 use tonic_health::pb::health_client::HealthClient;
 
 use super::Outcome;
+use super::http::Answer;
 use crate::pod::shim::{ExecOutput, ExecStreams, Shim};
 use crate::security::nobody;
 
@@ -39,7 +39,9 @@ pub async fn probe(target: &Target, probe: &Probe) -> Outcome {
     let seconds = u64::try_from(probe.timeout_seconds).unwrap_or(0).max(1);
     match timeout(Duration::from_secs(seconds), act(target, probe)).await {
         Ok(outcome) => outcome,
-        Err(_) => Outcome::Failure(format!("no answer within {seconds} s")),
+        // Alerts match the kubelet's words, so they come first.
+        Err(_) if probe.exec.is_some() => Outcome::Failure(format!("command timed out: no answer within {seconds} s")),
+        Err(_) => Outcome::Failure(format!("context deadline exceeded: no answer within {seconds} s")),
     }
 }
 
@@ -113,16 +115,19 @@ async fn exec(target: &Target, action: &ExecAction, is_probe: bool) -> Outcome {
 
 async fn http(target: &Target, action: &HttpGetAction) -> Outcome {
     match get(target, action).await {
-        Ok(answer) if answer.is_success() => Outcome::Success(String::new()),
-        Ok(answer) if answer.is_redirection() => {
-            Outcome::Success("the answer redirects to another host and was not followed".to_owned())
+        Ok(Answer { status, .. }) if status.is_success() => Outcome::Success(String::new()),
+        Ok(Answer { status, body, .. }) if status.is_redirection() => Outcome::Success(format!(
+            "Probe terminated redirects, Response body: {body} (the answer redirects to another host and was not \
+             followed)"
+        )),
+        Ok(Answer { status, .. }) => {
+            Outcome::Failure(format!("HTTP probe failed with statuscode: {}", status.as_u16()))
         }
-        Ok(answer) => Outcome::Failure(format!("HTTP probe failed with statuscode: {}", answer.as_u16())),
         Err(why) => Outcome::Failure(why),
     }
 }
 
-async fn get(target: &Target, action: &HttpGetAction) -> Result<StatusCode, String> {
+async fn get(target: &Target, action: &HttpGetAction) -> Result<Answer, String> {
     let port = port_number(&target.container, action.port.as_ref())?;
     let host = bracketed(if action.host.is_empty() { &target.address } else { &action.host });
     let scheme = if action.scheme.eq_ignore_ascii_case("https") { "https" } else { "http" };
@@ -168,7 +173,10 @@ async fn grpc(target: &Target, action: &GrpcAction) -> Outcome {
     let request = HealthCheckRequest { service: action.service.clone().unwrap_or_default() };
     match HealthClient::new(channel).check(request).await {
         Ok(answer) if answer.get_ref().status() == ServingStatus::Serving => Outcome::Success(String::new()),
-        Ok(answer) => Outcome::Failure(format!("the service is {}", answer.get_ref().status().as_str_name())),
+        Ok(answer) => {
+            let status = answer.get_ref().status().as_str_name();
+            Outcome::Failure(format!("service unhealthy (responded with {status:?}): the service is {status}"))
+        }
         Err(status) => Outcome::Failure(format!("{:?}: {}", status.code(), status.message())),
     }
 }

@@ -12,7 +12,7 @@ use crate::clock::{boot_ms, wall_ms};
 use crate::manifest::{grace_ms, same_but_status};
 use crate::pod::plan::EVICTED;
 use crate::pod::plan::backoff::forget;
-use crate::pod::plan::model::{ContainerSpecView, Deletion, Image, ObservedPod, PodSpecView, Refusal, Step};
+use crate::pod::plan::model::{Deletion, Image, ObservedPod, PodSpecView, Refusal, Step};
 use crate::pod::record;
 use crate::pod::spec_view::{granted, pod_spec_view};
 use crate::security::sysctls;
@@ -39,6 +39,7 @@ impl Worker {
         let changed = !same_but_status(&self.pod, &desired.pod);
         let deadline_s = desired.pod.spec().active_deadline_seconds;
         let same_deadline = self.pod.spec().active_deadline_seconds == deadline_s;
+        let is_pod_resized = self.pod.spec().resources != desired.pod.spec().resources;
         self.reports.note_images(&self.pod, &desired.pod);
         self.pod = desired.pod;
         self.reports.is_from_server = desired.is_from_server;
@@ -50,10 +51,6 @@ impl Worker {
         self.adopt_terminal_phase((now_ms, now_wall_ms));
         let old = std::mem::replace(&mut self.spec, pod_spec_view(&self.pod));
         self.forget_old_images(&old);
-        if has_other_resources(&old, &self.spec) {
-            // The error belongs to the previous change of resources.
-            self.observed.resize_error.clear();
-        }
         let deletion = deletion_of(&self.pod, desired.is_deleted, now_ms).map(|mut deletion| {
             if old.deletion.is_none() && self.host.services.is_endpoint(&self.pod.status().pod_ip, true) {
                 deletion.drain_ms = drain_ms(0, deletion.grace_ms);
@@ -83,6 +80,7 @@ impl Worker {
             }
         }
         self.note_helpers();
+        self.note_new_resources(&old, is_pod_resized);
         self.note_sleep_settings(false);
     }
 
@@ -172,13 +170,6 @@ impl Worker {
             self.observed.blocked.remove(&Step::PrepareVolumes);
         }
     }
-}
-
-fn has_other_resources(old: &PodSpecView, new: &PodSpecView) -> bool {
-    let changed = |container: &ContainerSpecView| {
-        old.container(&container.name).is_some_and(|before| before.resources != container.resources)
-    };
-    old.resources != new.resources || new.containers.iter().any(changed)
 }
 
 /// The beginning and the length of the pod's grace period, if the pod has to end. `None` if the pod is not being

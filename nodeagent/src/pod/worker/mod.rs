@@ -8,12 +8,14 @@
 //! The pod's containers are children of a separate process, the supervisor (`Shim`), which sends events to the worker.
 
 mod app_ports;
+mod counting;
 mod desired;
 mod helpers;
 mod lease;
 mod outcomes;
 mod probing;
 mod reporting;
+mod resizing;
 mod retry_inputs;
 mod sleep;
 mod spawner;
@@ -24,6 +26,7 @@ mod tests;
 mod timeline;
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::path::Path;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -230,7 +233,7 @@ impl Worker {
         self.observed.network_held = self.observed.dir || self.observed.data || self.observed.logs;
         if self.observed.dir {
             self.reports.arrived_at = None;
-            self.record = Record::load(&paths.run);
+            self.load_record(&paths.run);
             self.record.restore(&mut self.observed, boot_ms());
             self.observed.data &= !self.record.data_removed;
             self.observed.network_held &= !self.record.data_removed;
@@ -261,12 +264,28 @@ impl Worker {
         self.note_sleep_settings(self.reports.arrived_at.is_some());
     }
 
+    /// Reads the record of the previous agent. A record of an earlier release is completed and saved at once, before a
+    /// newer spec replaces the one that it belongs to.
+    fn load_record(&mut self, dir: &Path) {
+        self.record = Record::load(dir);
+        if self.record.has_inherited_limits {
+            return;
+        }
+        let saved = record::load_spec(dir);
+        if self.record.assume_inherited_limits(saved.as_ref().unwrap_or(&self.pod).spec())
+            && let Err(error) = self.record.save(dir)
+        {
+            self.warn("keep the pod's record", &error);
+        }
+    }
+
     /// The worker's loop. Returns `true` when nothing of the pod is left, and `false` when the agent ends.
     async fn work(&mut self) -> bool {
         loop {
             let now_ms = boot_ms();
             self.follow_lease();
             let helpers_at_ms = self.follow_helpers(now_ms);
+            self.follow_resize();
             self.end_outdated_runs();
             self.end_needless_backoffs();
             let mut plan = self.plan(now_ms);

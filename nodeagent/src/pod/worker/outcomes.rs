@@ -10,16 +10,13 @@ use minipod_proto::node_loss::{SHUTDOWN, is_movable};
 
 use super::Worker;
 use super::supervisor::Supervisor;
-use crate::api::events::Severity;
+use crate::api::events::{Severity, start_failure, step_failure};
 use crate::clock::{boot_ms, wall_ms};
 use crate::image::ImageRecord;
 use crate::net::PodNetwork;
 use crate::pod::execute::{ImageOrigin, StepError, StepOutput};
 use crate::pod::plan::backoff::{forget, image_delay_ms, note_ended, note_started, step_delay_ms, waiting_for_image};
-use crate::pod::plan::model::{
-    Ended, Image, Resources, RestartPolicy, Run, RunState, SandboxState, Shim as ShimState, Step,
-};
-use crate::pod::plan::resize::{follows_helpers, is_in_progress};
+use crate::pod::plan::model::{Ended, Image, RestartPolicy, Run, RunState, SandboxState, Shim as ShimState, Step};
 use crate::pod::plan::restart_reason::restart_reason;
 use crate::pod::plan::{LEASE_EXPIRED, shutdown};
 use crate::pod::shim::ShimError;
@@ -38,6 +35,8 @@ pub(super) struct Failures {
     volume_error: String,
     /// The number of consecutive sandboxes that ended before a container ran in them.
     pub sandboxes: u32,
+    /// Whether the metrics have the pod's newest start, and no failure of it yet.
+    pub is_start_counted: bool,
 }
 
 impl Worker {
@@ -147,24 +146,8 @@ impl Worker {
         }
         (self.observed.sandbox, self.observed.sandbox_attempt) = (SandboxState::Up, attempt);
         if attempt > 1 && self.failures.sandboxes == 0 {
-            let message = "Pod sandbox changed, it was killed and has been re-created".to_owned();
+            let message = "Pod sandbox changed, it will be killed and re-created.".to_owned();
             self.pod_event(Severity::Normal, "SandboxChanged", message);
-        }
-    }
-
-    fn record_resize(&mut self, pod: Resources, runs: Vec<(String, u32, Resources)>) {
-        let is_for_helpers = runs.is_empty() && follows_helpers(&self.observed);
-        self.observed.pod_applied = Some(pod);
-        self.observed.resize_error.clear();
-        for (name, attempt, resources) in runs {
-            if let Some(observed) = self.observed.containers.get_mut(&name)
-                && observed.run.as_ref().is_some_and(|run| run.attempt == attempt)
-            {
-                observed.applied = Some(resources);
-            }
-        }
-        if !is_for_helpers && !is_in_progress(&self.spec, &self.observed) {
-            self.pod_event(Severity::Normal, "ResizeCompleted", "the pod's resources have been changed".to_owned());
         }
     }
 
@@ -226,15 +209,16 @@ impl Worker {
         if !note_ended(observed, (attempt, sandbox), ended, times) {
             return;
         }
-        if is_expired {
+        if is_expired || changed || is_by_shutdown || is_replaced {
             forget(observed);
+        }
+        let backs_off = observed.backoff_ms > 0;
+        self.count_end(name);
+        if is_expired {
             let message = format!("container {name} was ended, because no API server confirmed the node's heartbeats");
             return self.container_event(name, Severity::Warning, LEASE_EXPIRED, message);
         }
-        if changed || is_by_shutdown || is_replaced {
-            forget(observed);
-        }
-        if observed.backoff_ms > 0 && !is_ending {
+        if backs_off && !is_ending {
             let message = format!("Back-off restarting failed container {name} in pod {}", self.spec.display_name);
             let ended = self.observed.container(name).run.as_ref().and_then(Run::ended);
             let will_restart = self.spec.container(name).zip(ended).is_some_and(|(spec, ended)| spec.restarts(ended));
@@ -260,6 +244,7 @@ impl Worker {
     fn handle_failure(&mut self, step: Step, error: &StepError) {
         let text = crate::report::chain(error);
         tracing::warn!(pod = %self.spec.display_name, ?step, error = %text, "step failed");
+        self.count_failure(&step);
         let now_ms = boot_ms();
         if let (Step::PrepareImage { name, .. } | Step::StartContainer { name, .. }, Some(reason)) =
             (&step, error.waiting_reason())
@@ -273,7 +258,8 @@ impl Worker {
             self.observed.containers.entry(name.clone()).or_default().image =
                 Image::Failed { reason: reason.to_owned(), message: message.clone(), retry_ms };
             if !is_repeated {
-                self.container_event(name, Severity::Warning, "Failed", format!("Error: {message}"));
+                let event = start_failure(reason, &self.image_of(name), &message);
+                self.container_event(name, Severity::Warning, "Failed", event);
             }
             return;
         }
@@ -328,7 +314,7 @@ impl Worker {
                 _ if matches!(error, StepError::Volume(VolumeError::Unmount { .. })) => "FailedUnmount",
                 _ => "FailedSync",
             };
-            self.pod_event(Severity::Warning, reason, text);
+            self.pod_event(Severity::Warning, reason, step_failure(reason, text));
         }
         self.observed.blocked.insert(step.without_grace(), now_ms + delay_ms);
     }

@@ -196,10 +196,13 @@ impl Worker {
     }
 }
 
-/// Whether the API server already has this status. Conditions that the node does not set are ignored.
+/// Whether the API server already has this status. Conditions that the node does not set are ignored. So are the
+/// resources of the whole pod, because earlier releases neither reported nor stored them.
 fn is_stored(pod: &Pod, status: &PodStatus) -> bool {
     let mut stored = pod.status().clone();
     stored.conditions.retain(|condition| is_for_node(&condition.r#type));
+    stored.allocated_resources.clone_from(&status.allocated_resources);
+    stored.resources.clone_from(&status.resources);
     stored == *status
 }
 

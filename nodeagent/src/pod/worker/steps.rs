@@ -8,12 +8,10 @@ use tokio::sync::Notify;
 use tokio::task::JoinSet;
 
 use super::Worker;
-use crate::api::events::Severity;
 use crate::clock::wall_us;
 use crate::pod::execute::{Job, StepError, StepOutput, perform};
 use crate::pod::plan::Plan;
 use crate::pod::plan::model::Step;
-use crate::pod::plan::resize::follows_helpers;
 
 /// The steps that are running.
 #[derive(Default)]
@@ -48,6 +46,7 @@ impl Worker {
                 Step::AttachNetwork { .. } => self.observed.network_held = true,
                 Step::KillContainer { name, grace_ms } => self.note_kill(name, now_ms + grace_ms),
                 Step::CreateSandbox { .. } => {
+                    self.count_start();
                     self.observed.pod_applied = Some(self.spec.resources);
                     // This step may set up the pod's network too.
                     self.observed.network_held |= !self.spec.host_network;
@@ -60,12 +59,6 @@ impl Worker {
                     // Saved before the container starts. If the agent dies during the start, the next agent cannot get
                     // these values from the pod's supervisor process.
                     self.save();
-                }
-                Step::Resize { runs } if runs.is_empty() && follows_helpers(&self.observed) => {}
-                // One event for each change of resources, even if it takes several attempts.
-                Step::Resize { .. } if self.observed.resize_error.is_empty() => {
-                    let message = "the pod's resources are being changed".to_owned();
-                    self.pod_event(Severity::Normal, "ResizeStarted", message);
                 }
                 _ => {}
             }

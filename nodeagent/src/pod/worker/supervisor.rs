@@ -8,7 +8,7 @@ use minipod_podshim::protocol::{self, EventKind, Started};
 use tokio::sync::mpsc;
 
 use super::Worker;
-use crate::api::events::Severity;
+use crate::api::events::{Severity, step_failure};
 use crate::clock::{boot_ms, wall_ms};
 use crate::manifest::any_container;
 use crate::pod::container::memory::tiny_memory_limit_of;
@@ -89,9 +89,11 @@ impl Worker {
             self.failures.sandboxes = 0;
             return;
         }
+        self.count_failed_start();
         self.failures.sandboxes += 1;
         if self.failures.sandboxes.is_power_of_two() {
-            self.pod_event(Severity::Warning, "FailedCreatePodSandBox", message);
+            let reason = "FailedCreatePodSandBox";
+            self.pod_event(Severity::Warning, reason, step_failure(reason, message));
         }
         let next = Step::CreateSandbox { attempt: sandbox + 1 };
         self.observed.blocked.insert(next, boot_ms() + step_delay_ms(self.failures.sandboxes));

@@ -9,7 +9,7 @@ use minipod_proto::v1::{
 
 use super::*;
 use crate::pod::host::tests::host_in;
-use crate::pod::plan::model::{Ended, PendingKill, Planned, Run, SandboxState, Shim as ShimState, Terminal};
+use crate::pod::plan::model::{Ended, PendingKill, Planned, Run, RunState, SandboxState, Shim as ShimState, Terminal};
 use crate::pod::probe::{Kind, Outcome, Probes};
 use crate::pod::shim::ShimError;
 
@@ -275,20 +275,101 @@ async fn what_a_run_is_made_of_is_kept_before_it_begins() {
     assert_eq!(saved.containers["app"].started_from, "a:1");
 }
 
+fn set_pod_limit(pod: &mut Pod, memory: &str) {
+    let limits = [("memory".to_owned(), memory.to_owned())].into();
+    pod.spec_mut().resources = Some(Box::new(ResourceRequirements { limits, ..ResourceRequirements::default() }));
+}
+
+/// A pod with a memory limit of 64 MiB, whose container has no limit and runs.
+fn running_with_pod_limit() -> Fixture {
+    let mut fixture = Fixture::new(|pod| set_pod_limit(pod, "64Mi"));
+    let Worker { spec, observed, .. } = &mut fixture.worker;
+    (observed.dir, observed.volumes, observed.shim, observed.sandbox) = (true, true, ShimState::Up, SandboxState::Up);
+    (observed.sandbox_attempt, observed.network_attempt, observed.etc_attempt) = (1, 1, 1);
+    observed.pod_applied = Some(spec.resources);
+    let app = observed.containers.entry("app".to_owned()).or_default();
+    app.run = Some(Run { attempt: 0, sandbox: 1, started_wall_ms: 1, state: RunState::Running });
+    app.applied = Some(spec.containers[0].resources);
+    fixture
+}
+
 #[tokio::test]
 async fn a_change_of_resources_begins_once_however_often_it_is_tried() {
-    let mut fixture = Fixture::new(|_| {});
-    for error in ["", "the memory is in use"] {
-        fixture.worker.observed.resize_error = error.to_owned();
-        let steps = vec![Planned { step: Step::Resize { runs: Vec::new() }, why: "" }];
-        fixture.worker.begin_steps(&Plan { steps, ..Plan::default() }, boot_ms());
+    let mut fixture = running_with_pod_limit();
+    let resize = Step::Resize { runs: vec![("app".to_owned(), 0)] };
+    let limit_in_force = |worker: &mut Worker| {
+        let plan = worker.plan(boot_ms());
+        let facts = crate::pod::status::StatusFacts::default();
+        let status = crate::pod::status::pod_status(&worker.pod, &plan.view, &facts, &PodStatus::default(), 1);
+        assert_eq!(status.container_statuses[0].resources, Some(ResourceRequirements::default()));
+        status.resources.expect("the pod's resources").limits["memory"].clone()
+    };
+    fixture.update_pod(|pod| set_pod_limit(pod, "1Mi"));
+    for _ in 0..2 {
+        fixture.worker.follow_resize();
+        fixture.worker.handle_outcome(resize.clone(), Err(StepError::NoShim)).await;
     }
-    assert_eq!(fixture.events().await, ["ResizeStarted"]);
-    fixture.update_pod(|pod| {
-        let requests = [("cpu".to_owned(), "1".to_owned())].into();
-        pod.spec_mut().containers[0].resources = Some(ResourceRequirements { requests, ..Default::default() });
-    });
+    assert_eq!(fixture.events().await, ["ResizeStarted", "ResizeError", "ResizeError"]);
+    assert_eq!(limit_in_force(&mut fixture.worker), "64Mi");
+    assert!(fixture.worker.observed.blocked.contains_key(&resize));
+
+    fixture.update_pod(|pod| set_pod_limit(pod, "32Mi"));
     assert_eq!(fixture.worker.observed.resize_error, "", "another wish is another change");
+    assert_eq!(fixture.steps(0), std::slice::from_ref(&resize), "it does not wait for the delay of the failure");
+    let runs = vec![("app".to_owned(), 0, fixture.worker.spec.containers[0].resources)];
+    let done = StepOutput::Resized { pod: fixture.worker.spec.resources, runs };
+    fixture.worker.handle_outcome(resize, Ok(done)).await;
+    fixture.worker.follow_resize();
+    assert_eq!(fixture.events().await, ["ResizeCompleted"]);
+    assert_eq!(limit_in_force(&mut fixture.worker), "32Mi");
+}
+
+#[tokio::test]
+async fn a_resize_of_the_pod_alone_is_not_taken_for_a_change_of_its_helpers() {
+    let mut fixture = running_with_pod_limit();
+    fixture.worker.observed.containers.entry("helper".to_owned()).or_default().helper = Some(Box::default());
+    fixture.update_pod(|pod| {
+        pod.spec_mut().resources.get_or_insert_default().requests.insert("cpu".to_owned(), "1".to_owned());
+    });
+    fixture.worker.follow_resize();
+    assert!(fixture.worker.observed.is_resizing);
+}
+
+#[tokio::test]
+async fn a_run_of_an_earlier_agent_changes_only_with_the_limit_of_its_pod() {
+    for (memory, changes) in [("64Mi", false), ("32Mi", true)] {
+        let mut fixture = running_with_pod_limit();
+        let dir = fixture.host.paths.pod(&fixture.worker.uid).run;
+        record::save_spec(&dir, &fixture.worker.pod).expect("saved");
+        std::fs::write(dir.join("record"), r#"{"containers": {"app": {"applied": {}}}}"#).expect("written");
+        set_pod_limit(Arc::make_mut(&mut fixture.worker.pod), memory);
+        let wanted = Some(pod_spec_view(&fixture.worker.pod).containers[0].resources);
+        // The second agent finds the newer spec.
+        for _ in 0..2 {
+            fixture.worker.load_record(&dir);
+            assert_eq!(fixture.worker.record.containers["app"].applied != wanted, changes, "{memory}");
+            record::save_spec(&dir, &fixture.worker.pod).expect("saved");
+        }
+    }
+}
+
+#[tokio::test]
+async fn each_end_of_a_container_and_each_start_with_a_user_namespace_counts_once() {
+    for (host_users, starts) in [(None, 0), (Some(false), 1)] {
+        let mut fixture = Fixture::new(|pod| pod.spec_mut().host_users = host_users);
+        fixture.worker.count_start();
+        for _ in 0..2 {
+            let start = Step::StartContainer { name: "app".to_owned(), attempt: 0 };
+            fixture.worker.handle_outcome(start, Err(StepError::NoShim)).await;
+        }
+        for _ in 0..2 {
+            let ended = Ended { exit_code: 139, reason: "Error".to_owned(), ..Ended::default() };
+            fixture.worker.record_run_end("app", (0, 1), ended);
+        }
+        let counts = fixture.host.metrics.counts();
+        assert_eq!((counts.starts_with_users, counts.failed_starts_with_users), (starts, starts));
+        assert_eq!(counts.container_ends, BTreeMap::from([(("container", 139, "Error".to_owned()), 1)]));
+    }
 }
 
 #[tokio::test]

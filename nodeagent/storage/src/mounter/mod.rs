@@ -1,6 +1,7 @@
 //! Mounts and unmounts the volumes of pods. A step first takes the lock of its pod, and then that of its volume.
 
 mod driver_volumes;
+mod local_growth;
 mod mirrors;
 mod registration;
 mod reports;
@@ -92,6 +93,7 @@ pub struct Mounter {
     /// Held during a report, so that an older list never replaces a newer one.
     reporting: tokio::sync::Mutex<()>,
     report_due: Notify,
+    growth: local_growth::Growth,
     /// Whether the drivers that ran at the agent's start have had the time to register.
     knows_drivers: watch::Sender<bool>,
 }
@@ -120,6 +122,7 @@ impl Mounter {
             confirmed: Mutex::default(),
             reporting: tokio::sync::Mutex::default(),
             report_due: Notify::new(),
+            growth: local_growth::Growth::default(),
             knows_drivers: watch::Sender::new(false),
         }))
     }
@@ -134,9 +137,9 @@ impl Mounter {
             if self.records.pods().is_empty() {
                 plugin_dirs_exist.await;
             }
-            tokio::join!(self.keep_registered(), self.keep_mounts(is_gone));
+            tokio::join!(self.keep_registered(), self.keep_mounts(&is_gone));
         };
-        tokio::join!(self.keep_reported(), in_use);
+        tokio::join!(self.keep_reported(), self.keep_local_volumes_grown(&is_gone), in_use);
     }
 
     /// Mounts a volume, unless it is mounted. After a failure, the pod needs [`Mounter::unmount`] too.
@@ -171,7 +174,15 @@ impl Mounter {
         match (&volume.host_path, &volume.csi) {
             (Some(source), _) => Ok(Mounted::HostPath(source.clone())),
             (_, Some(csi)) => self.mount_by_driver(record, &volume, csi, given_up).await,
-            _ => self.mount_file_system(record, &volume, given_up).await,
+            _ => {
+                let name = record.name();
+                let mounted = self.mount_file_system(record, &volume, given_up).await?;
+                // The pod starts even if its volume cannot grow. The claim and the pod's events have the reason.
+                if volume.grow_to_bytes > 0 && Box::pin(self.grow_local(&name, &volume)).await.is_err() {
+                    self.note_growth(name);
+                }
+                Ok(mounted)
+            }
         }
     }
 

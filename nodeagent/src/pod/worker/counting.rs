@@ -1,0 +1,51 @@
+//! Counts the ends of containers and the starts of pods with a user namespace, for the kubelet's metrics.
+
+use super::Worker;
+use crate::pod::plan::model::{Kind, Run, Step};
+
+impl Worker {
+    /// Counts the end of the container's newest run.
+    pub(super) fn count_end(&self, name: &str) {
+        let Some(ended) = self.observed.container(name).run.as_ref().and_then(Run::ended) else { return };
+        let container_type = match self.spec.container(name).map(|container| container.kind) {
+            Some(Kind::App) => "container",
+            Some(Kind::Debug) => "ephemeral_container",
+            // Only the version of a helper can leave the spec.
+            Some(Kind::Init | Kind::Sidecar) | None => "init_container",
+        };
+        let series = (container_type, ended.exit_code, ended.reason.clone());
+        *self.host.metrics.counts().container_ends.entry(series).or_default() += 1;
+    }
+
+    /// Counts an attempt to create the pod's sandbox.
+    pub(super) fn count_start(&mut self) {
+        self.failures.is_start_counted = self.pod.spec().host_users == Some(false);
+        if self.failures.is_start_counted {
+            self.host.metrics.counts().starts_with_users += 1;
+        }
+    }
+
+    /// Counts the failure of a step, if the step belongs to the pod's start.
+    pub(super) fn count_failure(&mut self, step: &Step) {
+        let is_of_start = match step {
+            Step::CreateSandbox { .. } | Step::AttachNetwork { .. } => true,
+            Step::PrepareImage { name, .. } | Step::StartContainer { name, .. } => self
+                .observed
+                .container(name)
+                .run
+                .as_ref()
+                .is_none_or(|run| run.sandbox != self.observed.sandbox_attempt),
+            _ => false,
+        };
+        if is_of_start {
+            self.count_failed_start();
+        }
+    }
+
+    /// Counts the newest start as failed, at most once.
+    pub(super) fn count_failed_start(&mut self) {
+        if std::mem::take(&mut self.failures.is_start_counted) {
+            self.host.metrics.counts().failed_starts_with_users += 1;
+        }
+    }
+}

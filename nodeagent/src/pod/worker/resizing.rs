@@ -1,0 +1,56 @@
+//! Follows a resize from its beginning to its end, and tells users about both. [`crate::pod::plan::resize`] decides
+//! the steps.
+
+use super::Worker;
+use crate::api::events::Severity;
+use crate::pod::plan::model::{ContainerSpecView, PodSpecView, Resources, Step};
+use crate::pod::plan::resize::{is_in_progress, pod_differs};
+
+impl Worker {
+    /// Call this when `self.spec` has replaced `old`. `is_pod_resized` says whether `spec.resources` has changed.
+    pub(super) fn note_new_resources(&mut self, old: &PodSpecView, is_pod_resized: bool) {
+        let has_changed = |container: &ContainerSpecView| {
+            old.container(&container.name).is_some_and(|before| before.resources != container.resources)
+        };
+        if old.resources == self.spec.resources && !self.spec.containers.iter().any(has_changed) {
+            return;
+        }
+        // The error and its delay belong to the previous change.
+        self.observed.resize_error.clear();
+        self.observed.blocked.retain(|step, _| !matches!(step, Step::Resize { .. }));
+        self.failures.steps.retain(|step, _| !matches!(step, Step::Resize { .. }));
+        // The planner would take this change for one that the pod's helpers cause.
+        if is_pod_resized && pod_differs(&self.spec, &self.observed) {
+            self.set_resizing(true);
+        }
+    }
+
+    /// Notes whether a resize has begun or has ended.
+    pub(super) fn follow_resize(&mut self) {
+        self.set_resizing(is_in_progress(&self.spec, &self.observed));
+    }
+
+    fn set_resizing(&mut self, is_resizing: bool) {
+        if std::mem::replace(&mut self.observed.is_resizing, is_resizing) == is_resizing || self.is_stopping() {
+            return;
+        }
+        let (reason, message) = match is_resizing {
+            true => ("ResizeStarted", "Pod resize started: the pod's resources are being changed"),
+            false => ("ResizeCompleted", "Pod resize completed: the pod's resources have been changed"),
+        };
+        self.pod_event(Severity::Normal, reason, message.to_owned());
+    }
+
+    /// Records the values that the step [`Step::Resize`] has set.
+    pub(super) fn record_resize(&mut self, pod: Resources, runs: Vec<(String, u32, Resources)>) {
+        self.observed.pod_applied = Some(pod);
+        self.observed.resize_error.clear();
+        for (name, attempt, resources) in runs {
+            if let Some(observed) = self.observed.containers.get_mut(&name)
+                && observed.run.as_ref().is_some_and(|run| run.attempt == attempt)
+            {
+                observed.applied = Some(resources);
+            }
+        }
+    }
+}
