@@ -103,6 +103,14 @@ ValidatingAdmissionPolicy:
   change: {spec: {failurePolicy: Ignore}}
   status: {observedGeneration: 1}
 ValidatingAdmissionPolicyBinding: {object: {spec: {policyName: b, validationActions: [Deny]}}, change: {spec: {policyName: c}}}
+MutatingAdmissionPolicy:
+  object:
+    spec:
+      matchConstraints: {resourceRules: [{operations: [CREATE], apiGroups: [a], apiVersions: [v1], resources: [a]}]}
+      mutations: [{patchType: JSONPatch, jsonPatch: {expression: '[]'}}]
+      reinvocationPolicy: Never
+  change: {spec: {failurePolicy: Ignore}}
+MutatingAdmissionPolicyBinding: {object: {spec: {policyName: b}}, change: {spec: {policyName: c}}}
 VolumeAttributesClass: {object: {driverName: example.com, parameters: {a: b}}}
 DeviceClass: {object: {spec: {}}, change: {spec: {selectors: [{cel: {expression: 'true'}}]}}}
 ResourceClaim: {object: &devices {spec: {devices: {requests: [{name: a, exactly: {deviceClassName: a}}]}}}}

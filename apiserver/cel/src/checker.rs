@@ -3,7 +3,7 @@
 
 use kube_cel::cel::{
     IdedExpr,
-    common::ast::{CallExpr, ComprehensionExpr, EntryExpr, Expr, LiteralValue, operators},
+    common::ast::{CallExpr, ComprehensionExpr, EntryExpr, Expr, LiteralValue, StructExpr, operators},
 };
 use serde_json::Value as Json;
 
@@ -11,6 +11,7 @@ use crate::{
     Expression,
     evaluate::{NAMESPACES, TYPES},
     expression::identifier,
+    messages::{JSON_PATCH, OBJECT, TEXT_FIELDS},
     pattern, signatures,
     types::{BOOL, INT, STRING, Scalar, Type},
 };
@@ -93,8 +94,28 @@ impl<'a> Checker<'a> {
                 Type::Map(Type::Dyn.into())
             }
             Expr::Comprehension(all) => self.comprehension(all)?,
-            Expr::Struct(_) | Expr::Unspecified => Type::Dyn,
+            Expr::Struct(message) => self.message(message)?,
+            Expr::Unspecified => Type::Dyn,
         })
+    }
+
+    /// The fields of an `Object` depend on the request, so only those of a `JSONPatch` are known.
+    fn message(&mut self, message: &'a StructExpr) -> Inferred<'a> {
+        let own = [OBJECT, JSON_PATCH].into_iter().find(|name| *name == message.type_name);
+        for entry in &message.entries {
+            let EntryExpr::StructField(field) = &entry.expr else { continue };
+            let (name, value) = (field.field.as_str(), self.infer(&field.value)?);
+            if own != Some(JSON_PATCH) || name == "value" {
+                continue;
+            }
+            if !TEXT_FIELDS.contains(&name) {
+                return Err(format!("undefined field '{name}': want op, path, from or value"));
+            }
+            if !field.optional && !value.may_be(&["string"]) {
+                return Err(format!("expected type of field '{name}' is 'string' but provided type is '{value}'"));
+            }
+        }
+        Ok(Type::Message(own.unwrap_or("a part of an Object")))
     }
 
     fn variable(&self, name: &str) -> Option<Type<'a>> {

@@ -4,7 +4,7 @@ use std::collections::HashMap;
 
 use kube_cel::cel::{
     IdedExpr, Value,
-    common::ast::{CallExpr, EntryExpr, Expr, ListExpr, MapExpr, SelectExpr, operators},
+    common::ast::{CallExpr, EntryExpr, Expr, ListExpr, MapExpr, SelectExpr, StructExpr, operators},
 };
 
 use crate::{
@@ -60,7 +60,8 @@ impl<'a> Evaluator<'a> {
             Expr::List(items) => self.list(items),
             Expr::Map(entries) => self.map(entries),
             Expr::Comprehension(comprehension) => self.comprehension(comprehension),
-            Expr::Struct(_) | Expr::Unspecified => Err("it constructs a message: want a map".into()),
+            Expr::Struct(message) => self.message(message),
+            Expr::Unspecified => Err("it is incomplete".into()),
         };
         self.depth -= 1;
         outcome
@@ -160,6 +161,7 @@ impl<'a> Evaluator<'a> {
         }
         match (container, as_extra(container), key) {
             (Value::Map(entries), ..) => Ok(entries.get(&as_key(key)?).cloned()),
+            (_, Some(Extra::Message { fields, .. }), _) => self.member(fields, key),
             (_, Some(Extra::Access(_)), Value::String(field)) if **field == "requestResource" => {
                 Ok(self.run.authorizer.as_ref().map(|authorizer| Extra::Access(authorizer.request.clone()).into()))
             }
@@ -246,6 +248,20 @@ impl<'a> Evaluator<'a> {
             }
         }
         Ok(map(entries))
+    }
+
+    fn message(&mut self, literal: &'a StructExpr) -> Outcome {
+        self.run.budget.spend((literal.entries.len() + 1) * 2 * ELEMENT_BYTES)?;
+        let mut fields = HashMap::new();
+        for entry in &literal.entries {
+            let EntryExpr::StructField(field) = &entry.expr else { continue };
+            let name = reserved_word(&field.field).unwrap_or(field.field.trim_matches('`'));
+            let value = self.evaluate(&field.value)?;
+            if let Some(value) = if field.optional { content(&value)? } else { Some(value) } {
+                fields.insert(name.to_owned().into(), value);
+            }
+        }
+        Ok(Extra::Message { name: literal.type_name.clone(), fields: map(fields) }.into())
     }
 }
 

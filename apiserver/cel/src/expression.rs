@@ -4,9 +4,11 @@ use std::collections::HashSet;
 
 use kube_cel::cel::{
     IdedExpr,
-    common::ast::{EntryExpr, Expr},
+    common::ast::{EntryExpr, Expr, MapExpr, StructExpr},
     parser::Parser,
 };
+
+use crate::messages;
 
 /// Maximum size of an expression.
 const MAX_BYTES: usize = 8 << 10;
@@ -42,13 +44,25 @@ impl Expression {
     /// # Errors
     /// When the text is not a supported expression, or is too long or too deeply nested.
     pub fn compile(source: &str) -> Result<Expression, String> {
+        Expression::parse(source, false)
+    }
+
+    /// As [`Expression::compile`], for an expression that may construct an `Object` or a `JSONPatch`.
+    ///
+    /// # Errors
+    /// Also when it constructs another message.
+    pub fn compile_mutation(source: &str) -> Result<Expression, String> {
+        Expression::parse(source, true)
+    }
+
+    fn parse(source: &str, is_mutation: bool) -> Result<Expression, String> {
         if source.len() > MAX_BYTES {
             return Err(format!("it has {} bytes: want at most {MAX_BYTES}", source.len()));
         }
         let tree = Parser::new().enable_optional_syntax(true).parse(source);
         let tree = tree.map_err(|errors| errors.to_string().lines().next().unwrap_or_default().to_owned())?;
         let mut variables = HashSet::new();
-        inspect(&tree, 0, &mut variables)?;
+        inspect(&tree, 0, is_mutation, &mut variables)?;
         Ok(Expression { tree, variables })
     }
 
@@ -59,14 +73,20 @@ impl Expression {
     }
 }
 
-/// Collects the names of the variables. Refuses too deep nesting, and messages.
-fn inspect(node: &IdedExpr, depth: usize, variables: &mut HashSet<String>) -> Result<(), String> {
+/// Collects the names of the variables. Refuses too deep nesting, and all messages but those of a mutation.
+fn inspect(node: &IdedExpr, depth: usize, is_mutation: bool, variables: &mut HashSet<String>) -> Result<(), String> {
     match &node.expr {
         _ if depth > MAX_DEPTH => return Err(format!("it is nested more than {MAX_DEPTH} deep")),
+        Expr::Struct(message) if is_mutation => {
+            let name = &message.type_name;
+            if !messages::exists(name) {
+                return Err(format!("undeclared reference to '{name}': want Object, Object.FIELD or JSONPatch"));
+            }
+        }
         Expr::Struct(_) | Expr::Unspecified => return Err("it constructs a message: want a map".into()),
         _ => variables.extend(identifier(node).map(str::to_owned)),
     }
-    children(node).into_iter().try_for_each(|child| inspect(child, depth + 1, variables))
+    children(node).into_iter().try_for_each(|child| inspect(child, depth + 1, is_mutation, variables))
 }
 
 pub(crate) fn identifier(node: &IdedExpr) -> Option<&str> {
@@ -76,12 +96,12 @@ pub(crate) fn identifier(node: &IdedExpr) -> Option<&str> {
 
 pub(crate) fn children(node: &IdedExpr) -> Vec<&IdedExpr> {
     match &node.expr {
-        Expr::Literal(_) | Expr::Ident(_) | Expr::Struct(_) | Expr::Unspecified => Vec::new(),
+        Expr::Literal(_) | Expr::Ident(_) | Expr::Unspecified => Vec::new(),
         Expr::Select(select) => vec![&select.operand],
         Expr::Call(call) => call.target.as_deref().into_iter().chain(&call.args).collect(),
         Expr::List(list) => list.elements.iter().collect(),
-        Expr::Map(map) => {
-            let entries = map.entries.iter().flat_map(|entry| match &entry.expr {
+        Expr::Map(MapExpr { entries }) | Expr::Struct(StructExpr { entries, .. }) => {
+            let entries = entries.iter().flat_map(|entry| match &entry.expr {
                 EntryExpr::MapEntry(entry) => vec![&entry.key, &entry.value],
                 EntryExpr::StructField(field) => vec![&field.value],
             });

@@ -7,6 +7,7 @@
 //! - [`Expression`] is a compiled expression. A [`Run`] evaluates expressions within one budget.
 //! - `evaluate.rs` walks the tree, `macros.rs` has the loops, and `functions.rs` the functions.
 //! - `value.rs` has the values that the library lacks, and `json.rs` converts from and to JSON.
+//! - `messages.rs` has the values that the mutation of a policy constructs.
 //! - `quantity.rs` computes with quantities, and `url.rs` reads URLs.
 //! - `checker.rs` finds mistakes before a run, with `types.rs` and `signatures.rs`. `cost.rs` estimates the cost.
 //! - [`pattern`] compiles regular expressions in Go's syntax.
@@ -21,6 +22,7 @@ mod expression;
 mod functions;
 mod json;
 mod macros;
+mod messages;
 pub mod pattern;
 mod quantity;
 mod run;

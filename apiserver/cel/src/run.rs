@@ -18,6 +18,7 @@ use crate::{
     budget::Budget,
     evaluate::Evaluator,
     json::to_json,
+    messages,
     value::{Outcome, for_library},
 };
 
@@ -123,6 +124,22 @@ impl<'a> Run<'a> {
     /// When the expression fails, costs too much, or gives a value that JSON does not have.
     pub fn json(&self, expression: &Expression, variables: &[Variable]) -> Result<Json, String> {
         to_json(&for_library(&self.budget, &self.evaluate(expression, variables)?)?)
+    }
+
+    /// Evaluates an expression whose result must be an `Object`, and returns its JSON.
+    ///
+    /// # Errors
+    /// When the expression fails, costs too much, or gives another value. Also when a part has the wrong name.
+    pub fn object(&self, expression: &Expression, variables: &[Variable]) -> Result<Json, String> {
+        messages::object(&self.evaluate(expression, variables)?)
+    }
+
+    /// Evaluates an expression whose result must be a list of `JSONPatch`, and returns the JSON of each.
+    ///
+    /// # Errors
+    /// As for [`Run::object`].
+    pub fn json_patches(&self, expression: &Expression, variables: &[Variable]) -> Result<Vec<Json>, String> {
+        messages::json_patches(&self.evaluate(expression, variables)?)
     }
 
     fn evaluate(&self, expression: &Expression, variables: &[Variable]) -> Outcome {

@@ -101,6 +101,67 @@ fn a_value_cannot_grow_without_limit() {
     }
 }
 
+/// Checks and evaluates a mutation: a list of `JSONPatch` if it begins with `[`, and else an `Object`.
+fn mutation(source: &str) -> Result<Json, String> {
+    let evaluate = || {
+        let expression = Expression::compile_mutation(source)?;
+        expression.check(&[])?;
+        match source.starts_with('[') {
+            true => Run::new().json_patches(&expression, &[]).map(Json::from),
+            false => Run::new().object(&expression, &[]),
+        }
+    };
+    on_large_stack(evaluate).expect("no crash")
+}
+
+#[test]
+fn a_mutation_constructs_messages() {
+    for (source, wanted) in [
+        ("Object{}", "{}"),
+        ("Object{b: 1, a: Object.a{c: [Object.a.c{d: true,}]}}", r#"{"a":{"c":[{"d":true}]},"b":1}"#),
+        ("Object{a: {'k': Object.a{b: null}}}", r#"{"a":{"k":{"b":null}}}"#),
+        ("Object{a: [1, 2].map(x, Object.a{b: x})}", r#"{"a":[{"b":1},{"b":2}]}"#),
+        ("Object{?a: optional.none(), ?b: optional.of(1), __if__: 2, `c-d`: 3}", r#"{"b":1,"c-d":3,"if":2}"#),
+        ("Object{a: 2.0, b: 0.5, c: b'a', d: duration('1m')}", r#"{"a":2,"b":0.5,"c":"YQ==","d":"60s"}"#),
+        ("Object{a: timestamp('2026-01-31T13:00:00+01:00')}", r#"{"a":"2026-01-31T12:00:00Z"}"#),
+        ("Object{a: Object{b: 7}.b, c: has(Object{}.b)}", r#"{"a":7,"c":false}"#),
+        ("Object{a: [Object{b: 1} == Object{b: 1}, Object{} == Object.b{}]}", r#"{"a":[true,false]}"#),
+        ("[]", "[]"),
+        ("[JSONPatch{op: 'remove', path: jsonpatch.escapeKey('a/b~')}]", r#"[{"op":"remove","path":"a~1b~0"}]"#),
+        ("[JSONPatch{value: Object.a.b{c: Object.a.b.c{}}}]", r#"[{"value":{"c":{}}}]"#),
+        ("[[JSONPatch{op: 'a'}], [JSONPatch{op: 'b'}]].flatten()", r#"[{"op":"a"},{"op":"b"}]"#),
+        ("Objects{}", "undeclared reference to 'Objects'"),
+        ("Object{a: b}", "undeclared reference to 'b'"),
+        ("Object.a{}", "type mismatch: must evaluate to Object but got Object.a"),
+        ("{'a': 1}", "type mismatch: must evaluate to Object but got map"),
+        ("Object{a: [Object.b{}]}", r#"type mismatch: unexpected type name "Object.b", expected "Object.a""#),
+        ("Object{a: {1: 2}}", "no such overload: found int, want a string as the key"),
+        ("[Object{}]", "type mismatch: must evaluate to JSONPatch but got Object"),
+        ("[JSONPatch{pth: 'a'}]", "undefined field 'pth'"),
+        ("[JSONPatch{path: 1}]", "expected type of field 'path' is 'string'"),
+    ] {
+        let found = mutation(source).map_or_else(|why| why, |json| json.to_string());
+        assert!(found.starts_with(wanted), "{source}: {found}");
+    }
+    assert!(evaluate("Object{}").is_err_and(|why| why.contains("constructs a message")));
+}
+
+#[test]
+fn a_message_cannot_grow_without_limit() {
+    let doubled = format!("[1]{}", ".map(x, Object.a{b: [x, x]})".repeat(50));
+    let plain = format!("[1]{}", ".map(x, [x, x])".repeat(50));
+    let deep = format!("[1]{}", ".map(x, [[[x]]])".repeat(50));
+    for (value, wanted) in [
+        (plain, "too large"),
+        (deep, "too large"),
+        (format!("{doubled} == {doubled}"), "cost limit exceeded"),
+        (format!("{doubled}.distinct()"), "cost limit exceeded"),
+    ] {
+        let found = mutation(&format!("Object{{a: {value}}}"));
+        assert!(found.as_ref().is_err_and(|why| why.contains(wanted)), "{value}: {found:?}");
+    }
+}
+
 #[test]
 fn a_variable_is_evaluated_once_and_only_if_used() {
     let asked = RefCell::new(Vec::new());

@@ -20,6 +20,8 @@ pub(crate) enum Type<'a> {
         schema: &'a Json,
         role: Role,
     },
+    /// A message that a mutation constructs, with its name. All parts of an `Object` have one name here.
+    Message(&'static str),
 }
 
 #[derive(Clone, Copy, Debug, PartialEq)]
@@ -82,7 +84,7 @@ impl<'a> Type<'a> {
     /// The type of `value.name`.
     pub(crate) fn field(&self, name: &str) -> Result<Type<'a>, String> {
         match self {
-            Type::Dyn | Type::Nothing => Ok(Type::Dyn),
+            Type::Dyn | Type::Nothing | Type::Message(_) => Ok(Type::Dyn),
             Type::Map(values) => Ok((**values).clone()),
             Type::Optional(inner) => Ok(inner.field(name)?.optional()),
             Type::Object { schema, role } => match (role, name) {
@@ -121,6 +123,7 @@ impl<'a> Type<'a> {
         match (self, other) {
             (Type::Nothing, one) | (one, Type::Nothing) => one,
             (Type::Scalar(one), Type::Scalar(other)) if one == other => Type::Scalar(one),
+            (Type::Message(one), Type::Message(other)) if one == other => Type::Message(one),
             (Type::List(one), Type::List(other)) => Type::List(one.join(*other).into()),
             (Type::Map(one), Type::Map(other)) => Type::Map(one.join(*other).into()),
             (Type::Optional(one), Type::Optional(other)) => Type::Optional(one.join(*other).into()),
@@ -147,6 +150,7 @@ impl<'a> Type<'a> {
             Type::Map(_) => "map",
             Type::Optional(_) => "optional_type",
             Type::Object { .. } => "object",
+            Type::Message(name) => name,
         })
     }
 

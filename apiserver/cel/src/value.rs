@@ -26,6 +26,11 @@ pub(crate) enum Extra {
         items: Vec<Value>,
         keys: Vec<String>,
     },
+    /// An `Object`, a part of it, or a `JSONPatch`. `fields` is a map.
+    Message {
+        name: String,
+        fields: Value,
+    },
     Url(Url),
     Quantity(Quantity),
     Access(AccessRequest),
@@ -39,6 +44,7 @@ impl Opaque for Extra {
         match self {
             Extra::Type(_) => "type",
             Extra::Unordered { .. } => "list",
+            Extra::Message { name, .. } => name,
             Extra::Url(_) => "kubernetes.URL",
             Extra::Quantity(_) => "kubernetes.Quantity",
             Extra::Access(_) => "kubernetes.authorization.Authorizer",
@@ -146,6 +152,11 @@ pub(crate) fn equal(budget: &Budget, left: &Value, right: &Value) -> Result<bool
             (left, right) => Ok(left.is_none() && right.is_none()),
         };
     }
+    if let Some(Extra::Message { name, fields }) = as_extra(left)
+        && let Some(Extra::Message { name: other_name, fields: other_fields }) = as_extra(right)
+    {
+        return Ok(name == other_name && equal(budget, fields, other_fields)?);
+    }
     let (Value::Map(left), Value::Map(right)) = (left, right) else { return Ok(left == right) };
     for (key, one) in left.map.iter() {
         let Some(other) = right.get(key) else { return Ok(false) };
@@ -208,6 +219,9 @@ pub(crate) fn for_library(budget: &Budget, value: &Value) -> Outcome {
     }
     if let Some(wrapped) = as_optional(value) {
         return Ok(optional(wrapped.value().map(|inner| for_library(budget, inner)).transpose()?));
+    }
+    if let Some(Extra::Message { name, fields }) = as_extra(value) {
+        return Ok(Extra::Message { name: name.clone(), fields: for_library(budget, fields)? }.into());
     }
     let Value::Map(entries) = value else { return Ok(value.clone()) };
     let entries = entries.map.iter().map(|(key, value)| Ok((key.clone(), for_library(budget, value)?)));

@@ -29,13 +29,38 @@ pub fn parse(list: Vec<Json>) -> Result<Vec<PatchOperation>, String> {
 /// # Errors
 /// When an operation fails, or the patch exceeds a limit.
 pub fn run(operations: &[PatchOperation], object: Json) -> Result<Json, String> {
+    run_all(operations, object).map_err(|failure| failure.message)
+}
+
+/// As [`run`], but a `test` that fails gives `None`.
+///
+/// # Errors
+/// When another operation fails, or the patch exceeds a limit.
+pub fn run_if_tests_hold(operations: &[PatchOperation], object: Json) -> Result<Option<Json>, String> {
+    match run_all(operations, object) {
+        Ok(patched) => Ok(Some(patched)),
+        Err(Failure { is_of_test: true, .. }) => Ok(None),
+        Err(Failure { message, .. }) => Err(message),
+    }
+}
+
+struct Failure {
+    is_of_test: bool,
+    message: String,
+}
+
+fn run_all(operations: &[PatchOperation], object: Json) -> Result<Json, Failure> {
     if operations.len() > MAX_OPERATIONS {
-        return Err(format!("it has {} operations: want at most {MAX_OPERATIONS}", operations.len()));
+        let message = format!("it has {} operations: want at most {MAX_OPERATIONS}", operations.len());
+        return Err(Failure { is_of_test: false, message });
     }
     let mut patched = Patched { object, placed_bytes: 0 };
     for (number, operation) in (1..).zip(operations) {
         let path = operation.path().as_str();
-        patched.run(operation, path).map_err(|why| format!("operation {number} at {path:.200?}: {why}"))?;
+        patched.run(operation, path).map_err(|why| Failure {
+            is_of_test: matches!(operation, PatchOperation::Test(_)),
+            message: format!("operation {number} at {path:.200?}: {why}"),
+        })?;
     }
     Ok(patched.object)
 }

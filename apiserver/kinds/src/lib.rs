@@ -32,6 +32,7 @@ mod ip_address;
 mod job;
 mod lease;
 mod limit_range;
+mod mutating_admission_policy;
 mod namespace;
 mod network_policy;
 mod node;
@@ -124,7 +125,7 @@ fn strategy_of(kind: Kind) -> &'static dyn AnyStrategy {
         Kind::IngressClass => &ingress_class::FACTS,
         Kind::IPAddress => &ip_address::FACTS,
         Kind::NetworkPolicy => &network_policy::FACTS,
-        Kind::ServiceCIDR => &service_cidr::FACTS,
+        Kind::ServiceCIDR => &service_cidr::ServiceCidrStrategy,
         Kind::LimitRange => &limit_range::FACTS,
         Kind::ResourceQuota => &resource_quota::ResourceQuotaStrategy,
         Kind::PersistentVolume => &storage::persistent_volume::VolumeStrategy,
@@ -140,6 +141,9 @@ fn strategy_of(kind: Kind) -> &'static dyn AnyStrategy {
         Kind::PriorityLevelConfiguration => &priority_level_configuration::FACTS,
         Kind::ValidatingAdmissionPolicy | Kind::ValidatingAdmissionPolicyBinding => {
             &validating_admission_policy::ValidatingAdmissionPolicyStrategy
+        }
+        Kind::MutatingAdmissionPolicy | Kind::MutatingAdmissionPolicyBinding => {
+            &mutating_admission_policy::MutatingAdmissionPolicyStrategy
         }
         Kind::Sidecar | Kind::ClusterSidecar => &sidecar::SidecarStrategy,
         Kind::VolumeAttributesClass => &storage::volume_attributes_class::STRATEGY,

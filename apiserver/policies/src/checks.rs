@@ -11,7 +11,7 @@ use minipod_proto::{
 use serde_json::Value as Json;
 
 use crate::{
-    types::compile,
+    types::{compile, compile_mutation},
     typing::{Scope, Wanted},
 };
 
@@ -133,6 +133,7 @@ impl Found {
 
     /// Call it within `on_large_stack`.
     pub fn expression(&mut self, path: String, source: &str, scope: Scope, wanted: Wanted) {
+        let compile = if matches!(wanted, Wanted::Object | Wanted::Patches) { compile_mutation } else { compile };
         if source.trim().is_empty() {
             self.add(Problem::required(path, "want an expression in CEL"));
         } else if let Err(why) = compile(source).and_then(|expression| scope.check(&expression, wanted)) {

@@ -1,4 +1,4 @@
-//! Runs the expressions of a policy for one request. Call these functions within `on_large_stack`.
+//! Runs the expressions of a policy or a webhook for one request. Call these functions within `on_large_stack`.
 
 use minipod_api_types::{
     FailurePolicy, MatchCondition, PolicyValidation, PolicyVariable, ValidationAction, ValidationReason,
@@ -86,10 +86,7 @@ impl Verdict {
     /// Adds the result of a policy with one binding and one parameter. `params` is null if there is none.
     pub fn evaluate(&mut self, policy: &Policy, binding: &Binding, params: &Json, input: &Input) {
         let Policy { spec, expressions, .. } = policy;
-        let compiled =
-            |variable: &PolicyVariable| Some((variable.name.clone(), expressions.get(&variable.expression).ok()?));
-        let run = input.run().with_variables(spec.variables.iter().filter_map(compiled).collect());
-        let evaluator = Evaluator { expressions, run, variables: input.variables(params) };
+        let evaluator = Evaluator::new(expressions, &spec.variables, params, input);
         let of_error = |index, message| {
             let counts = spec.failure_policy == FailurePolicy::Fail;
             counts.then_some(Failure { index, reason: ValidationReason::Invalid, message })
@@ -174,21 +171,32 @@ impl Webhook {
     /// # Errors
     /// When a condition has an error, and no other condition is false.
     pub fn conditions_hold(&self, input: &Input) -> Result<bool, String> {
-        let evaluator =
-            Evaluator { expressions: &self.expressions, run: input.run(), variables: input.variables(&Json::Null) };
-        evaluator.all_true(&self.spec.match_conditions)
+        Evaluator::new(&self.expressions, &[], &Json::Null, input).all_true(&self.spec.match_conditions)
     }
 }
 
 /// Runs the expressions of one object for one request.
-struct Evaluator<'a> {
+pub(crate) struct Evaluator<'a> {
     expressions: &'a CompiledExpressions,
-    run: Run<'a>,
-    variables: [Variable<'a>; 5],
+    pub run: Run<'a>,
+    pub variables: [Variable<'a>; 5],
 }
 
-impl Evaluator<'_> {
-    fn all_true(&self, conditions: &[MatchCondition]) -> Result<bool, String> {
+impl<'a> Evaluator<'a> {
+    /// `named` has the members of `variables`.
+    pub fn new(
+        expressions: &'a CompiledExpressions,
+        named: &[PolicyVariable],
+        params: &'a Json,
+        input: &Input<'a>,
+    ) -> Evaluator<'a> {
+        let compiled =
+            |variable: &PolicyVariable| Some((variable.name.clone(), expressions.get(&variable.expression).ok()?));
+        let run = input.run().with_variables(named.iter().filter_map(compiled).collect());
+        Evaluator { expressions, run, variables: input.variables(params) }
+    }
+
+    pub fn all_true(&self, conditions: &[MatchCondition]) -> Result<bool, String> {
         let mut result = Ok(true);
         for condition in conditions {
             match self.is_true(&condition.expression) {
@@ -224,7 +232,7 @@ impl Evaluator<'_> {
     }
 }
 
-fn error_of(source: &str, why: &str) -> String {
+pub(crate) fn error_of(source: &str, why: &str) -> String {
     format!("expression '{source}' resulted in error: {why}")
 }
 

@@ -1,11 +1,12 @@
-//! The decisions of ValidatingAdmissionPolicies and their bindings. The crate does no I/O: the caller supplies the
-//! request, the parameters and the namespace, and carries out the [`Verdict`].
+//! The decisions of admission policies and their bindings. The crate does no I/O: the caller supplies the request, the
+//! parameters and the namespace, and carries out the [`Verdict`] or the [`Patch`].
 //!
 //! | file | what it does |
 //! |---|---|
 //! | `types.rs` | reads a policy, a binding and a webhook |
 //! | `rules.rs` | decides which requests a policy, a binding or a webhook is about |
-//! | `evaluate.rs` | runs the expressions of a policy |
+//! | `evaluate.rs` | runs the expressions of a validating policy or a webhook |
+//! | `mutate.rs` | runs the expressions of a mutating policy |
 //! | `validation.rs` | finds the problems of a policy or a binding that a client writes |
 //! | `webhook_validation.rs` | the same for a webhook configuration |
 //! | `checks.rs` | the checks that these two share |
@@ -14,6 +15,7 @@
 
 mod checks;
 mod evaluate;
+mod mutate;
 mod rules;
 #[cfg(test)]
 mod tests;
@@ -23,8 +25,9 @@ mod validation;
 mod webhook_validation;
 
 pub use evaluate::{AUDIT_KEY, Denial, Input, Verdict};
+pub use mutate::Patch;
 pub use rules::{Attributes, Labels, RequestFilter};
-pub use types::{Binding, Policy, Webhook};
+pub use types::{Binding, MutatingPolicy, Policy, Webhook};
 pub use typing::{CheckedKind, ExpressionWarning, type_warnings};
 pub use validation::validate;
 pub use webhook_validation::validate_webhooks;

@@ -138,6 +138,73 @@ fn the_problems_of_a_policy_or_a_binding_have_their_field() {
     }
 }
 
+const APPLY: &str = "patchType: ApplyConfiguration, applyConfiguration: {expression: 'Object{a: variables.a}'}";
+
+fn mutating_policy() -> String {
+    format!(
+        "matchConstraints: {{resourceRules: [{{{RULE}}}]}}, reinvocationPolicy: Never, mutations: [{{{APPLY}}}], \
+         variables: [{{name: a, expression: object.size + 1}}], matchConditions: [{{name: c, expression: 'true'}}]"
+    )
+}
+
+#[test]
+fn the_problems_of_a_mutating_policy_have_their_field_and_reason() {
+    let (object, expression) = ("'Object{a: variables.a}'", "mutations[0].applyConfiguration.expression: ");
+    let patch = |source: &str| format!("patchType: JSONPatch, jsonPatch: {{expression: '{source}'}}");
+    for (from, to, field, want) in [
+        ("", "", "", ""),
+        ("CREATE", "'*'", "", ""),
+        (APPLY, &patch("[JSONPatch{op: \"remove\"}] + []"), "", ""),
+        (object, "'object.size > 1 ? Object{a: 1} : Object{}'", "", ""),
+        ("CREATE", "DELETE", "matchConstraints.resourceRules[0].operations", "Unsupported value"),
+        ("reinvocationPolicy: Never,", "", "reinvocationPolicy", "Required value"),
+        (&format!("{{{APPLY}}}"), "", "mutations", "Required value"),
+        (APPLY, "patchType: JSONPatch", "mutations[0].jsonPatch", "Required value"),
+        (APPLY, &format!("{APPLY}, jsonPatch: {{}}"), "mutations[0].jsonPatch", "must not be specified"),
+        (APPLY, &patch("Object{}"), "mutations[0].jsonPatch.expression", "must evaluate to list but got Object"),
+        (object, "' '", expression, "Required value"),
+        (object, "'1'", expression, "must evaluate to Object but got int"),
+        (object, "'Object.spec{}'", expression, "must evaluate to Object but got a part"),
+        (object, "'Object{a: params.a}'", expression, "undeclared reference to 'params'"),
+        (object, "'Object{a: variables.b}'", expression, "undefined field 'b'"),
+        ("object.size + 1", "'Object{}'", "variables[0].expression", "it constructs a message"),
+        ("'true'", "'1'", "matchConditions[0].expression", "must evaluate to bool"),
+    ] {
+        let found = validate(None, &document(Kind::MutatingAdmissionPolicy, &mutating_policy().replacen(from, to, 1)));
+        assert_eq!(found.len(), usize::from(!want.is_empty()), "{to}: {found:?}");
+        let fits = |text: String| text.starts_with(&format!("spec.{field}")) && text.contains(want);
+        assert!(found.iter().map(ToString::to_string).all(fits), "{to}: {found:?}");
+    }
+}
+
+#[test]
+fn a_mutating_binding_needs_no_action_and_takes_no_deletion() {
+    let rules = format!("policyName: p, matchResources: {{resourceRules: [{{{RULE}}}]}}");
+    for (spec, want) in [
+        (rules.clone(), ""),
+        (rules.replace("CREATE", "DELETE"), "spec.matchResources.resourceRules[0].operations"),
+        ("paramRef: {name: a}".into(), "spec.policyName spec.paramRef.parameterNotFoundAction"),
+    ] {
+        let found = validate(None, &document(Kind::MutatingAdmissionPolicyBinding, &spec));
+        assert_eq!(found.into_iter().map(|problem| problem.path).collect::<Vec<_>>().join(" "), want, "{spec}");
+    }
+}
+
+#[test]
+fn a_mutation_reads_the_variables_of_the_object_as_it_is_now() {
+    let policy = MutatingPolicy::read_mutating(&object("p", &mutating_policy())).expect("a policy");
+    let patch = |size: Json| {
+        let request = json!({"object": {"size": size}});
+        let authorize = |_: &AccessRequest| Decision { allowed: false, reason: String::new() };
+        let input = || Input { request: &request, namespace: &Json::Null, authorize: &authorize };
+        on_large_stack(|| policy.patch(&policy.spec.mutations[0], &Json::Null, &input())).expect("a thread")
+    };
+    for size in [1, 2] {
+        assert_eq!(patch(size.into()), Ok(Patch::ApplyConfiguration(json!({"a": size + 1}))));
+    }
+    assert!(patch(Json::Null).is_err_and(|why| why.contains("resulted in error: composited variable \"a\" fails")));
+}
+
 fn configuration(webhook: &str) -> Json {
     let webhooks = manifest::parse_value(&format!("[{{{webhook}}}]")).expect("YAML");
     json!({"kind": "ValidatingWebhookConfiguration", "webhooks": webhooks})

@@ -4,9 +4,10 @@
 use std::{collections::HashMap, sync::OnceLock, time::Duration};
 
 use minipod_api_types::{
-    AdmissionWebhook, FailurePolicy, JsonField, KindContent, MatchResources, ParameterNotFoundAction, ParsedContent,
-    ValidatingAdmissionPolicy, ValidatingAdmissionPolicyBinding, ValidatingAdmissionPolicyBindingSpec,
-    ValidatingAdmissionPolicySpec, ValidationAction, ValidationReason, WrongValue,
+    AdmissionWebhook, FailurePolicy, JsonField, KindContent, MatchResources, MutatingAdmissionPolicy,
+    MutatingAdmissionPolicySpec, ParameterNotFoundAction, ParsedContent, ValidatingAdmissionPolicy,
+    ValidatingAdmissionPolicyBinding, ValidatingAdmissionPolicyBindingSpec, ValidatingAdmissionPolicySpec,
+    ValidationAction, ValidationReason, WrongValue,
 };
 use minipod_apiserver_cel::Expression;
 use minipod_kube_schema::{review, text};
@@ -15,12 +16,12 @@ use serde_json::Value as Json;
 
 use crate::rules::{RequestFilter, parse_selector};
 
-/// A ValidatingAdmissionPolicy.
-pub struct Policy {
+/// A ValidatingAdmissionPolicy, or a policy with another spec.
+pub struct Policy<Spec = ValidatingAdmissionPolicySpec> {
     /// The name of the object.
     pub name: String,
     /// The spec.
-    pub spec: ValidatingAdmissionPolicySpec,
+    pub spec: Spec,
     /// The requests that the policy is about.
     pub requests: RequestFilter,
     pub(crate) expressions: CompiledExpressions,
@@ -33,9 +34,7 @@ impl Policy {
     /// When a field has a wrong type or value.
     pub fn read(object: &Json) -> Result<Policy, Problem> {
         let spec = content::<ValidatingAdmissionPolicy>(object)?.spec;
-        if let FailurePolicy::Unknown(word) = &spec.failure_policy {
-            return Err(Problem::not_supported("spec.failurePolicy", word, &["Fail", "Ignore"]));
-        }
+        check_failure_policy(&spec.failure_policy)?;
         for (index, validation) in spec.validations.iter().enumerate() {
             if let ValidationReason::Unknown(word) = &validation.reason {
                 let reasons = ["Forbidden", "Invalid", "RequestEntityTooLarge", "Unauthorized"];
@@ -46,13 +45,44 @@ impl Policy {
             .chain(spec.variables.iter().map(|variable| &variable.expression))
             .chain(spec.validations.iter().flat_map(|check| [&check.expression, &check.message_expression]))
             .chain(spec.audit_annotations.iter().map(|annotation| &annotation.value_expression));
-        let expressions = CompiledExpressions::new(texts);
+        let expressions = CompiledExpressions::new(texts, compile);
         let requests = RequestFilter::new("spec.matchConstraints", spec.match_constraints().clone())?;
         Ok(Policy { name: text(&object["metadata"]["name"]).to_owned(), spec, requests, expressions })
     }
 }
 
-/// A ValidatingAdmissionPolicyBinding.
+/// A MutatingAdmissionPolicy.
+pub type MutatingPolicy = Policy<MutatingAdmissionPolicySpec>;
+
+impl MutatingPolicy {
+    /// Reads a mutating policy from the JSON of the whole object.
+    ///
+    /// # Errors
+    /// When a field has a wrong type or value.
+    pub fn read_mutating(object: &Json) -> Result<MutatingPolicy, Problem> {
+        let spec = content::<MutatingAdmissionPolicy>(object)?.spec;
+        check_failure_policy(&spec.failure_policy)?;
+        let texts = (spec.match_conditions.iter().map(|condition| &condition.expression))
+            .chain(spec.variables.iter().map(|variable| &variable.expression))
+            .chain(
+                spec.mutations
+                    .iter()
+                    .flat_map(|it| [&it.apply_configuration().expression, &it.json_patch().expression]),
+            );
+        let expressions = CompiledExpressions::new(texts, compile_mutation);
+        let requests = RequestFilter::new("spec.matchConstraints", spec.match_constraints().clone())?;
+        Ok(Policy { name: text(&object["metadata"]["name"]).to_owned(), spec, requests, expressions })
+    }
+}
+
+fn check_failure_policy(policy: &FailurePolicy) -> Result<(), Problem> {
+    match policy {
+        FailurePolicy::Unknown(word) => Err(Problem::not_supported("spec.failurePolicy", word, &["Fail", "Ignore"])),
+        _ => Ok(()),
+    }
+}
+
+/// The binding of a policy. That of a mutating policy has the same fields, but no `validationActions`.
 pub struct Binding {
     /// The name of the object.
     pub name: String,
@@ -119,7 +149,8 @@ impl Webhook {
             ..MatchResources::default()
         };
         let requests = RequestFilter::new("webhook", rules)?;
-        let expressions = CompiledExpressions::new(spec.match_conditions.iter().map(|condition| &condition.expression));
+        let expressions =
+            CompiledExpressions::new(spec.match_conditions.iter().map(|condition| &condition.expression), compile);
         let review_version = review::version(&spec.admission_review_versions.write()).unwrap_or("v1");
         Ok(Webhook { spec, is_mutating, review_version, requests, expressions })
     }
@@ -141,21 +172,31 @@ fn refuse_faults(faults: &[WrongValue]) -> Result<(), Problem> {
 
 /// The expressions of one object, by their texts. Each is compiled at its first use, so a policy that matches no
 /// request costs nothing.
-pub(crate) struct CompiledExpressions(HashMap<String, OnceLock<Result<Expression, String>>>);
+pub(crate) struct CompiledExpressions {
+    by_text: HashMap<String, OnceLock<Result<Expression, String>>>,
+    compile: Compile,
+}
+
+type Compile = fn(&str) -> Result<Expression, String>;
 
 impl CompiledExpressions {
-    fn new<'a>(texts: impl Iterator<Item = &'a String>) -> CompiledExpressions {
-        CompiledExpressions(texts.map(|text| (text.clone(), OnceLock::new())).collect())
+    fn new<'a>(texts: impl Iterator<Item = &'a String>, compile: Compile) -> CompiledExpressions {
+        CompiledExpressions { by_text: texts.map(|text| (text.clone(), OnceLock::new())).collect(), compile }
     }
 
     /// Call it within `on_large_stack`.
     pub fn get(&self, text: &str) -> Result<&Expression, String> {
-        let compiled = self.0.get(text).ok_or("the object has no such expression")?;
-        compiled.get_or_init(|| compile(text)).as_ref().map_err(String::clone)
+        let compiled = self.by_text.get(text).ok_or("the object has no such expression")?;
+        compiled.get_or_init(|| (self.compile)(text)).as_ref().map_err(String::clone)
     }
 }
 
 /// Call it within `on_large_stack`.
 pub(crate) fn compile(text: &str) -> Result<Expression, String> {
     Expression::compile(text).map_err(|why| format!("compilation failed: {why}"))
+}
+
+/// Call it within `on_large_stack`.
+pub(crate) fn compile_mutation(text: &str) -> Result<Expression, String> {
+    Expression::compile_mutation(text).map_err(|why| format!("compilation failed: {why}"))
 }

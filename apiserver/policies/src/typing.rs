@@ -1,7 +1,7 @@
 //! Says which variables an expression may read, and which result it must have. Call these functions within
 //! `on_large_stack`.
 
-use minipod_api_types::PolicyVariable;
+use minipod_api_types::{ParamKind, PolicyVariable};
 use minipod_apiserver_cel::{Declaration, Expression};
 use serde::Serialize;
 use serde_json::{Map, Value as Json, json};
@@ -27,15 +27,18 @@ pub(crate) enum Wanted {
     Bool,
     /// Or null, whose type the check does not tell.
     Text,
+    /// The `Object` of an apply configuration.
+    Object,
+    /// A list of `JSONPatch`.
+    Patches,
 }
 
 impl<'a> Scope<'a> {
     pub const OF_WEBHOOK: Scope<'static> =
         Scope { object: &Json::Null, params: None, has_authorizer: true, variables: &[] };
 
-    pub fn of(policy: &'a Policy) -> Scope<'a> {
-        let params = policy.spec.param_kind.as_ref().map(|_| &Json::Null);
-        Scope { params, variables: &policy.spec.variables, ..Scope::OF_WEBHOOK }
+    pub fn of_policy(param_kind: Option<&ParamKind>, variables: &'a [PolicyVariable]) -> Scope<'a> {
+        Scope { params: param_kind.map(|_| &Json::Null), variables, ..Scope::OF_WEBHOOK }
     }
 
     /// Returns the first mistake of an expression.
@@ -61,6 +64,8 @@ impl<'a> Scope<'a> {
             Wanted::Any => return Ok(()),
             Wanted::Bool => "bool",
             Wanted::Text => "string",
+            Wanted::Object => "Object",
+            Wanted::Patches => "list",
         };
         match result {
             Some(found) if found != wanted => Err(format!("must evaluate to {wanted} but got {found}")),
@@ -102,7 +107,7 @@ pub struct ExpressionWarning {
 /// The mistakes that the validations of a policy have with objects of these kinds. `params` is the schema of the
 /// parameters, or null.
 pub fn type_warnings(policy: &Policy, kinds: &[CheckedKind], params: &Json) -> Vec<ExpressionWarning> {
-    let untyped = Scope::of(policy);
+    let untyped = Scope::of_policy(policy.spec.param_kind.as_ref(), &policy.spec.variables);
     let mut warnings = Vec::new();
     for (index, validation) in policy.spec.validations.iter().enumerate() {
         for (field, source) in

@@ -1,8 +1,8 @@
 //! Finds the problems of a policy or a binding that a client writes.
 
 use minipod_api_types::{
-    MatchResources, ParamKind, ParamRef, ParameterNotFoundAction, PolicyValidation,
-    ValidatingAdmissionPolicyBindingSpec, ValidationAction,
+    MatchCondition, MatchResources, Mutation, ParamKind, ParamRef, ParameterNotFoundAction, PatchType,
+    PolicyReinvocation, PolicyValidation, PolicyVariable, ValidatingAdmissionPolicyBindingSpec, ValidationAction,
 };
 use minipod_apiserver_cel::on_large_stack;
 use minipod_proto::{
@@ -13,7 +13,7 @@ use serde_json::Value as Json;
 
 use crate::{
     checks::{Found, label_with_letter, new_problems},
-    types::{Binding, Policy},
+    types::{Binding, MutatingPolicy, Policy},
     typing::{Scope, Wanted},
 };
 
@@ -28,38 +28,63 @@ const RESERVED: &str = "as break const continue else false for function if impor
 /// The problems of a policy or a binding, which is given as the JSON of the whole object. An update may keep the
 /// problems of `old`.
 pub fn validate(old: Option<&Json>, new: &Json) -> Vec<Problem> {
-    let is_policy = new["kind"] == Kind::ValidatingAdmissionPolicy.name();
+    let kind = new["kind"].as_str().and_then(Kind::from_name);
+    let crashed = |why: String| Problem::with_reason("spec", Reason::Invalid, why);
     new_problems(old, new, |json| {
         let mut found = Found::default();
-        let read = if is_policy {
-            Policy::read(json).and_then(|policy| {
-                on_large_stack(|| found.policy(&policy))
-                    .map_err(|why| Problem::with_reason("spec", Reason::Invalid, why))
-            })
-        } else {
-            Binding::read(json).map(|binding| found.binding(&binding.spec))
+        let read = match kind {
+            Some(Kind::ValidatingAdmissionPolicy) => {
+                Policy::read(json).and_then(|policy| on_large_stack(|| found.policy(&policy)).map_err(crashed))
+            }
+            Some(Kind::MutatingAdmissionPolicy) => MutatingPolicy::read_mutating(json)
+                .and_then(|policy| on_large_stack(|| found.mutating_policy(&policy)).map_err(crashed)),
+            Some(Kind::MutatingAdmissionPolicyBinding) => Binding::read(json).map(|binding| {
+                found.binding(&binding.spec);
+                found.mutable_operations("spec.matchResources", binding.spec.match_resources());
+            }),
+            _ => Binding::read(json).map(|binding| {
+                found.binding(&binding.spec);
+                found.actions(&binding.spec.validation_actions);
+            }),
         };
         read.map_or_else(|problem| vec![problem], |()| found.0)
     })
 }
 
 impl Found {
-    fn policy(&mut self, policy: &Policy) {
-        let spec = &policy.spec;
-        let has_rules = !spec.match_constraints().resource_rules.is_empty();
-        self.require("spec.matchConstraints.resourceRules".into(), has_rules, "say which requests the policy checks");
-        self.match_resources("spec.matchConstraints", spec.match_constraints());
-        if let Some(kind) = &spec.param_kind {
+    /// Checks the fields that both sorts of policies have, and returns the scope of their other expressions.
+    fn shared_fields<'a>(
+        &mut self,
+        constraints: &MatchResources,
+        param_kind: Option<&ParamKind>,
+        conditions: &[MatchCondition],
+        variables: &'a [PolicyVariable],
+    ) -> Scope<'a> {
+        let has_rules = !constraints.resource_rules.is_empty();
+        self.require("spec.matchConstraints.resourceRules".into(), has_rules, "say which requests the policy gets");
+        self.match_resources("spec.matchConstraints", constraints);
+        if let Some(kind) = param_kind {
             self.param_kind(kind);
         }
-        let scope = Scope::of(policy);
-        self.conditions("spec.matchConditions", &spec.match_conditions, scope);
+        let scope = Scope::of_policy(param_kind, variables);
+        self.conditions("spec.matchConditions", conditions, scope);
         let path_of = |index: usize| format!("spec.variables[{index}].name");
-        self.keys(spec.variables.iter().map(|variable| &variable.name), path_of, identifier);
-        for (index, variable) in spec.variables.iter().enumerate() {
-            let earlier = Scope { variables: &spec.variables[..index], ..scope };
+        self.keys(variables.iter().map(|variable| &variable.name), path_of, identifier);
+        for (index, variable) in variables.iter().enumerate() {
+            let earlier = Scope { variables: &variables[..index], ..scope };
             self.expression(format!("spec.variables[{index}].expression"), &variable.expression, earlier, Wanted::Any);
         }
+        scope
+    }
+
+    fn policy(&mut self, policy: &Policy) {
+        let spec = &policy.spec;
+        let scope = self.shared_fields(
+            spec.match_constraints(),
+            spec.param_kind.as_ref(),
+            &spec.match_conditions,
+            &spec.variables,
+        );
         let has_work = !spec.validations.is_empty() || !spec.audit_annotations.is_empty();
         for field in ["spec.validations", "spec.auditAnnotations"] {
             self.require(field.into(), has_work, "validations or auditAnnotations must contain at least one item");
@@ -68,6 +93,61 @@ impl Found {
             self.validation(&format!("spec.validations[{index}]"), validation, scope);
         }
         self.audit_annotations(policy, scope);
+    }
+
+    fn mutating_policy(&mut self, policy: &MutatingPolicy) {
+        let spec = &policy.spec;
+        let scope = self.shared_fields(
+            spec.match_constraints(),
+            spec.param_kind.as_ref(),
+            &spec.match_conditions,
+            &spec.variables,
+        );
+        self.mutable_operations("spec.matchConstraints", spec.match_constraints());
+        self.require("spec.mutations".into(), !spec.mutations.is_empty(), "mutations must contain at least one item");
+        for (index, mutation) in spec.mutations.iter().enumerate() {
+            self.mutation(&format!("spec.mutations[{index}]"), mutation, scope);
+        }
+        // The schema refuses an unknown word.
+        let has_reinvocation = spec.reinvocation_policy != PolicyReinvocation::Unset;
+        self.require("spec.reinvocationPolicy".into(), has_reinvocation, "want Never or IfNeeded");
+    }
+
+    fn mutation(&mut self, path: &str, mutation: &Mutation, scope: Scope) {
+        let Mutation { patch_type, apply_configuration, json_patch, .. } = mutation;
+        // The schema refuses a missing or unknown type.
+        if matches!(patch_type, PatchType::Unset | PatchType::Unknown(_)) {
+            return;
+        }
+        let (configuration, patches) =
+            (apply_configuration.as_ref().map(|it| &it.expression), json_patch.as_ref().map(|it| &it.expression));
+        for (own_type, field, source, wanted) in [
+            (PatchType::ApplyConfiguration, "applyConfiguration", configuration, Wanted::Object),
+            (PatchType::JSONPatch, "jsonPatch", patches, Wanted::Patches),
+        ] {
+            let path = format!("{path}.{field}");
+            match (own_type == *patch_type, source) {
+                (true, Some(source)) => self.expression(format!("{path}.expression"), source, scope, wanted),
+                (true, None) => {
+                    self.add(Problem::required(path, format!("must be specified when patchType is {patch_type}")));
+                }
+                (false, Some(_)) => {
+                    let why = format!("must not be specified when patchType is {patch_type}");
+                    self.add(Problem::invalid(path, format!("{{{field}}}"), why));
+                }
+                (false, None) => {}
+            }
+        }
+    }
+
+    /// A deletion has no object to change.
+    fn mutable_operations(&mut self, path: &str, of: &MatchResources) {
+        for (index, rule) in of.resource_rules.iter().enumerate() {
+            if rule.operations.iter().any(|operation| operation == "DELETE") {
+                let path = format!("{path}.resourceRules[{index}].operations");
+                self.add(Problem::not_supported(path, "DELETE", &["*", "CONNECT", "CREATE", "UPDATE"]));
+            }
+        }
     }
 
     fn param_kind(&mut self, wanted: &ParamKind) {
@@ -115,10 +195,15 @@ impl Found {
     }
 
     fn binding(&mut self, binding: &ValidatingAdmissionPolicyBindingSpec) {
-        const ACTIONS: &str = "spec.validationActions";
         self.name("spec.policyName".into(), &binding.policy_name, names::dns_subdomain);
         self.match_resources("spec.matchResources", binding.match_resources());
-        let actions = &binding.validation_actions;
+        if let Some(reference) = &binding.param_ref {
+            self.param_ref(reference);
+        }
+    }
+
+    fn actions(&mut self, actions: &[ValidationAction]) {
+        const ACTIONS: &str = "spec.validationActions";
         self.require(ACTIONS.into(), !actions.is_empty(), "want Deny, Warn or Audit");
         if actions.contains(&ValidationAction::Deny) && actions.contains(&ValidationAction::Warn) {
             self.add(Problem::invalid(ACTIONS, actions, "must not contain both Deny and Warn"));
@@ -127,9 +212,6 @@ impl Found {
             if actions[..index].contains(action) {
                 self.add(Problem::duplicate(format!("{ACTIONS}[{index}]"), action));
             }
-        }
-        if let Some(reference) = &binding.param_ref {
-            self.param_ref(reference);
         }
     }
 

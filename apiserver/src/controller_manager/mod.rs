@@ -134,11 +134,13 @@ impl Controllers {
         }
     }
 
-    /// The tasks that follow from a change of a webhook or a custom kind.
+    /// The tasks that follow from a change of a webhook, a policy or a custom kind.
     fn after_extension(&self, changed: &CachedObject) -> Vec<ControllerTask> {
         match changed.object.stored_kind() {
             // The writes that were held back may have an effect now.
-            Kind::MutatingWebhookConfiguration => lock(&self.brakes).drain().map(|(task, _)| task).collect(),
+            Kind::MutatingWebhookConfiguration
+            | Kind::MutatingAdmissionPolicy
+            | Kind::MutatingAdmissionPolicyBinding => lock(&self.brakes).drain().map(|(task, _)| task).collect(),
             // An object that named its owner before the owner's kind was defined has no other trigger.
             Kind::CustomResourceDefinition if changed.outline.is_terminating => {
                 let needs_it =

@@ -36,7 +36,7 @@ const REFUSED_FOR: Duration = Duration::from_secs(20);
 /// A webhook that hangs must not hold up the other workloads for long.
 const CHECKS_AT_ONCE: usize = 16;
 /// The kinds that the admission of a pod reads, beside its namespace.
-const RULES: [Kind; 10] = [
+const RULES: [Kind; 12] = [
     Kind::ServiceAccount,
     Kind::LimitRange,
     Kind::Sidecar,
@@ -45,6 +45,8 @@ const RULES: [Kind; 10] = [
     Kind::RuntimeClass,
     Kind::MutatingWebhookConfiguration,
     Kind::ValidatingWebhookConfiguration,
+    Kind::MutatingAdmissionPolicy,
+    Kind::MutatingAdmissionPolicyBinding,
     Kind::ValidatingAdmissionPolicy,
     Kind::ValidatingAdmissionPolicyBinding,
 ];

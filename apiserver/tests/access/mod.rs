@@ -10,6 +10,7 @@ mod daemons;
 mod deletions;
 mod kubernetes;
 mod metrics;
+mod mutating_policies;
 mod oidc;
 mod outdated_logins;
 mod pods;

@@ -5,8 +5,10 @@
 
 use minipod_api_types::{
     CertificateSigningRequest, Endpoints, HorizontalPodAutoscaler, Job, KindContent, MetricSpec, MetricStatus,
-    MetricTarget, MetricValueStatus, ParsedContent, PersistentVolume, ResourceQuota, Service, ServicePort, ServiceType,
+    MetricTarget, MetricValueStatus, MutatingAdmissionPolicy, MutatingAdmissionPolicyBinding, ParamRef, ParsedContent,
+    PersistentVolume, ResourceQuota, Service, ServicePort, ServiceType,
 };
+use minipod_proto::selector::LabelSelector;
 use serde_json::Value as Json;
 
 use crate::{SHORT_MODES, jsonpath, or_none};
@@ -191,4 +193,23 @@ pub(super) fn used(quota: &Json) -> String {
     let ResourceQuota { spec, status, .. } = typed(quota);
     let used = |name: &str| status.used.get(name).map_or("?", String::as_str);
     spec.hard.iter().map(|(name, hard)| format!("{name}: {}/{hard}", used(name))).collect::<Vec<_>>().join(", ")
+}
+
+/// The kind of a mutating policy's parameters: `v1/ConfigMap`.
+pub(super) fn param_kind(policy: &Json) -> String {
+    let wanted = typed::<MutatingAdmissionPolicy>(policy).spec.param_kind;
+    wanted.map_or_else(|| "<unset>".to_owned(), |wanted| format!("{}/{}", wanted.api_version, wanted.kind))
+}
+
+/// The parameters that a binding names: `default/limits`, `*/limits` without a namespace, or a selector.
+pub(super) fn param_ref(binding: &Json) -> String {
+    match typed::<MutatingAdmissionPolicyBinding>(binding).spec.param_ref {
+        None => "<unset>".to_owned(),
+        Some(ParamRef { selector: Some(selector), .. }) => {
+            let text = LabelSelector::from_message(&selector).map(|parsed| parsed.to_string()).unwrap_or_default();
+            if text.is_empty() { "<all>".to_owned() } else { text }
+        }
+        Some(ParamRef { namespace, name, .. }) if namespace.is_empty() => format!("*/{name}"),
+        Some(ParamRef { namespace, name, .. }) => format!("{namespace}/{name}"),
+    }
 }

@@ -107,6 +107,12 @@ fn columns(kind: Kind) -> (&'static [Column], &'static [Column]) {
         Kind::MutatingWebhookConfiguration | Kind::ValidatingWebhookConfiguration => {
             (&[("WEBHOOKS", Length(".webhooks[*]")), AGE], &[])
         }
+        Kind::MutatingAdmissionPolicy => {
+            (&[("MUTATIONS", Length(".spec.mutations[*]")), ("PARAMKIND", With(cells::param_kind)), AGE], &[])
+        }
+        Kind::MutatingAdmissionPolicyBinding => {
+            (&[("POLICYNAME", Text(".spec.policyName")), ("PARAMREF", With(cells::param_ref)), AGE], &[])
+        }
         Kind::Deployment => (
             &[
                 READY,

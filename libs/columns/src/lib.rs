@@ -56,6 +56,7 @@ pub fn number_columns(kind: Kind) -> &'static [&'static str] {
         }
         Kind::Deployment => &["UP-TO-DATE", "AVAILABLE"],
         Kind::HorizontalPodAutoscaler => &["MAXPODS", "REPLICAS"],
+        Kind::MutatingAdmissionPolicy => &["MUTATIONS"],
         Kind::PodDisruptionBudget => &["ALLOWED DISRUPTIONS"],
         Kind::PriorityClass => &["VALUE"],
         Kind::ServiceAccount => &["SECRETS"],

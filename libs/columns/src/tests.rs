@@ -74,6 +74,10 @@ fn cells_are_those_of_kubectl() {
         (Kind::Job, json!({"spec": {"completions": 4}, "status": {"succeeded": 2}}), "COMPLETIONS", "2/4"),
         (Kind::Service, json!({"spec": {"type": "LoadBalancer"}}), "EXTERNAL-IP", "<pending>"),
         (Kind::Service, json!({"spec": {"type": "ClusterIP"}}), "EXTERNAL-IP", "<none>"),
+        (Kind::MutatingAdmissionPolicy, json!({"spec": {"mutations": [{}, {}]}}), "MUTATIONS", "2"),
+        (Kind::MutatingAdmissionPolicy, json!({"spec": {}}), "PARAMKIND", "<unset>"),
+        (Kind::MutatingAdmissionPolicyBinding, json!({"spec": {"paramRef": {"name": "a"}}}), "PARAMREF", "*/a"),
+        (Kind::MutatingAdmissionPolicyBinding, json!({"spec": {"paramRef": {"selector": {}}}}), "PARAMREF", "<all>"),
     ] {
         json["apiVersion"] = kind.api_version().into();
         json["kind"] = kind.name().into();

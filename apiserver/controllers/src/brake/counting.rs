@@ -69,7 +69,7 @@ impl Counting {
         };
         Err(format!(
             "a mutating webhook changes the {part} of each new {kind}, so the controller cannot count it and creates \
-             no more: check the MutatingWebhookConfigurations"
+             no more: check the MutatingWebhookConfigurations and the MutatingAdmissionPolicies"
         ))
     }
 }

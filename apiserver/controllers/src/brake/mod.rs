@@ -241,7 +241,7 @@ impl Brake {
         let until = of_same.or(of_any).filter(|until| !context.is_past(*until))?;
         let message = format!(
             "a mutating webhook undoes each change of {kind} {} ({}), so the controller pauses ever longer between \
-             its attempts: check the MutatingWebhookConfigurations",
+             its attempts: check the MutatingWebhookConfigurations and the MutatingAdmissionPolicies",
             old.meta().name,
             edit.fields(),
         );

@@ -83,9 +83,7 @@ impl WriteChain {
     /// Whether any webhook or policy may get this request. A server that has just started first waits until it knows
     /// them all.
     async fn has_admission_rules(&self, request: &WriteRequest<'_>) -> Result<bool, ApiError> {
-        if !steps::of(request)
-            .any(|step| matches!(step, Step::MutatingWebhooks | Step::Policies | Step::ValidatingWebhooks))
-        {
+        if !steps::of(request).any(|step| matches!(step, Step::Mutation | Step::Policies | Step::ValidatingWebhooks)) {
             return Ok(false);
         }
         self.extensions.until_loaded().await?;

@@ -22,7 +22,7 @@ use super::{
 use crate::{
     admission::{
         addresses, escalation, exposure, helpers, ingress, ingress_class, limit_range, pod_additions, pod_security,
-        priority, quota, service_account, service_links, signers, storage_class,
+        priority, quota, resize, service_account, service_links, signers, storage_class,
     },
     extensions::{Payload, validate_custom},
     registry::{OBJECT_LIMIT_BYTES, addresses::AddressChange},
@@ -110,7 +110,7 @@ impl<'a> Admission<'a> {
                     additions = pod_additions::before_webhooks(&registry.cache, pod, self.has_admission_rules);
                 }
                 Step::EarlyAdditions if kind == Kind::Namespace => service_links::mark_old_namespaces(registry).await?,
-                Step::MutatingWebhooks if self.has_admission_rules => Box::pin(self.mutate(old, new)).await?,
+                Step::Mutation if self.has_admission_rules => Box::pin(self.mutate(old, new)).await?,
                 Step::StorageClass if let Some(object) = new.as_protobuf_mut() => {
                     storage_class::set_default(registry, object).await?;
                 }
@@ -133,6 +133,11 @@ impl<'a> Admission<'a> {
                 },
                 Step::Validate => self.validate(old, new).await?,
                 Step::Escalation => escalation::check(&chain.access, request.user, old, new)?,
+                Step::ParamRights
+                    if matches!(kind, Kind::MutatingAdmissionPolicy | Kind::MutatingAdmissionPolicyBinding) =>
+                {
+                    extensions.check_param_rights(request.user, old, new)?;
+                }
                 Step::Signers if kind == Kind::CertificateSigningRequest => {
                     signers::admit(&chain.access, request, old, new)?
                 }
@@ -148,6 +153,11 @@ impl<'a> Admission<'a> {
                 }
                 Step::Expansion if let Some((old, new)) = old.zip(new.as_protobuf_mut()) => {
                     storage_class::check_expansion(registry, old.maybe_without_text(), new).await?;
+                }
+                Step::Resize if subresource == Subresource::Resize => {
+                    if let Some((old, new)) = old.and_then(ObjectDraft::as_pod).zip(new.as_pod()) {
+                        Box::pin(resize::check(registry, old, new)).await?;
+                    }
                 }
                 Step::PodSecurity => match old {
                     None => pod_security::check_create(registry, new).await?,
@@ -293,7 +303,7 @@ impl WriteChain {
     ) -> Result<(), ApiError> {
         for step in steps::of(request) {
             match step {
-                Step::MutatingWebhooks => Box::pin(self.extensions.ask_mutating_webhooks(request, payload)).await?,
+                Step::Mutation => Box::pin(self.extensions.ask_mutating_webhooks(request, payload)).await?,
                 Step::Policies => Box::pin(self.extensions.check_policies(request, payload)).await?,
                 Step::ValidatingWebhooks => Box::pin(self.extensions.ask_validating_webhooks(request, payload)).await?,
                 _ => {}

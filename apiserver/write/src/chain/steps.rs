@@ -25,8 +25,8 @@ pub enum Step {
     InjectHelpers,
     /// Gives a new pod the default tolerations and the token's volume, for the webhooks.
     EarlyAdditions,
-    /// Lets the users' webhooks change the object.
-    MutatingWebhooks,
+    /// Lets the users' mutating policies and webhooks change the object.
+    Mutation,
     /// Gives a new claim the default class.
     StorageClass,
     /// Gives a new pod or claim the defaults of the LimitRanges, and checks their bounds.
@@ -45,6 +45,8 @@ pub enum Step {
     Validate,
     /// Refuses a role or a binding that grants rights which the sender lacks, and external IPs without the right.
     Escalation,
+    /// Refuses a mutating policy or binding whose sender may not read its parameters.
+    ParamRights,
     /// Refuses the approval or the certificate of a request without the right on its signer.
     Signers,
     /// Checks the addresses and ports of a Service, and chooses the missing ones.
@@ -53,6 +55,8 @@ pub enum Step {
     LimitBounds,
     /// Refuses a larger claim, unless its class allows that.
     Expansion,
+    /// Refuses a resize that the pod's node can never carry out.
+    Resize,
     /// Checks a pod or a template against the Pod Security Standard of its namespace.
     PodSecurity,
     /// Writes the warnings about the types in its expressions into the status of a ValidatingAdmissionPolicy.
@@ -99,7 +103,7 @@ const STEPS: &[Row] = &[
     Row { step: Step::InjectHelpers, operations: &[Create], skipped_by: &[Trial] },
     Row { step: Step::EarlyAdditions, operations: &[Create], skipped_by: &[Trial] },
     // A webhook that puts an owner or a finalizer back would make its controller write without end.
-    Row { step: Step::MutatingWebhooks, operations: ALL, skipped_by: &[Bookkeeping, Node, Server] },
+    Row { step: Step::Mutation, operations: ALL, skipped_by: &[Bookkeeping, Node, Server] },
     // After the webhooks, which may add containers, or choose the class and the account.
     Row { step: Step::StorageClass, operations: &[Create], skipped_by: NOBODY },
     Row { step: Step::LimitDefaults, operations: &[Create], skipped_by: NOBODY },
@@ -112,10 +116,12 @@ const STEPS: &[Row] = &[
     Row { step: Step::Validate, operations: &[Create, Update], skipped_by: NOBODY },
     // Only clients have roles that they could exceed.
     Row { step: Step::Escalation, operations: &[Create, Update], skipped_by: ALL_BUT_CLIENTS },
+    Row { step: Step::ParamRights, operations: &[Create, Update], skipped_by: ALL_BUT_CLIENTS },
     Row { step: Step::Signers, operations: &[Create, Update], skipped_by: ALL_BUT_CLIENTS },
     Row { step: Step::Addresses, operations: &[Create, Update], skipped_by: NOBODY },
     Row { step: Step::LimitBounds, operations: &[Update], skipped_by: NOBODY },
     Row { step: Step::Expansion, operations: &[Update], skipped_by: NOBODY },
+    Row { step: Step::Resize, operations: &[Update], skipped_by: NOBODY },
     Row { step: Step::PodSecurity, operations: &[Create, Update], skipped_by: NOBODY },
     Row { step: Step::TypeChecking, operations: &[Create, Update], skipped_by: ALL_BUT_CLIENTS },
     Row { step: Step::IngressAnnotations, operations: &[Create, Update], skipped_by: ALL_BUT_CLIENTS },

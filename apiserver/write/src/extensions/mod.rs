@@ -3,17 +3,23 @@
 //! | file | what it does |
 //! |---|---|
 //! | `custom.rs` | finds the definitions of custom kinds, and converts objects between their versions |
+//! | `mutation.rs` | lets mutating policies and webhooks change an object, in their order |
 //! | `webhook_rules.rs` | decides which webhooks get a request |
 //! | `webhooks.rs` | calls these webhooks |
 //! | `webhook_call.rs` | sends one review, and checks that the answer belongs to it |
 //! | `webhook_response.rs` | reads the response of a webhook |
 //! | `webhook_metrics.rs` | counts and times these calls |
 //! | `review.rs` | describes a write for webhooks and policies |
-//! | `policies.rs` | runs the ValidatingAdmissionPolicies |
+//! | `policies.rs` | finds the policies of a request and their parameters, and runs the validating ones |
+//! | `mutating_policies.rs` | runs the mutating ones |
+//! | `param_rights.rs` | checks that the author of a mutating policy may read its parameters |
 //! | `type_checking.rs` | checks the types in the expressions of a policy |
 //! | `scale.rs` | shows an object as a `Scale` |
 
 mod custom;
+mod mutating_policies;
+mod mutation;
+mod param_rights;
 mod policies;
 mod review;
 pub mod scale;
@@ -32,10 +38,11 @@ use std::{
     },
 };
 
+use minipod_api_types::{MutatingAdmissionPolicySpec, ValidatingAdmissionPolicySpec};
 use minipod_apiserver_auth::Access;
 use minipod_apiserver_cache::entry::CachedObject;
 use minipod_apiserver_custom::Definition;
-use minipod_apiserver_policies::{Binding, Policy, Webhook};
+use minipod_apiserver_policies::Webhook;
 use minipod_apiserver_storage::error::ApiError;
 use minipod_component_base::metrics::Registry as Metrics;
 use minipod_proto::Kind;
@@ -45,10 +52,12 @@ pub(crate) use self::{custom::validate_custom, review::Payload};
 use crate::registry::Registry;
 
 /// The kinds whose objects extend the API.
-pub const KINDS: [Kind; 5] = [
+pub const KINDS: [Kind; 7] = [
     Kind::CustomResourceDefinition,
     Kind::MutatingWebhookConfiguration,
     Kind::ValidatingWebhookConfiguration,
+    Kind::MutatingAdmissionPolicy,
+    Kind::MutatingAdmissionPolicyBinding,
     Kind::ValidatingAdmissionPolicy,
     Kind::ValidatingAdmissionPolicyBinding,
 ];
@@ -63,8 +72,8 @@ pub struct Extensions {
     registry: Arc<Registry>,
     sender: Arc<dyn WebhookSender>,
     access: Arc<Access>,
-    policies: Parsed<Policy>,
-    bindings: Parsed<Binding>,
+    mutating_policies: policies::Policies<MutatingAdmissionPolicySpec>,
+    validating_policies: policies::Policies<ValidatingAdmissionPolicySpec>,
     definitions: Parsed<Definition>,
     webhook_metrics: webhook_metrics::WebhookMetrics,
     mutating: Parsed<Vec<Arc<Webhook>>>,
@@ -85,8 +94,8 @@ impl Extensions {
             registry,
             sender,
             access,
-            policies: Parsed::default(),
-            bindings: Parsed::default(),
+            mutating_policies: policies::Policies::default(),
+            validating_policies: policies::Policies::default(),
             definitions: Parsed::default(),
             webhook_metrics: webhook_metrics::WebhookMetrics::new(metrics),
             mutating: Parsed::default(),

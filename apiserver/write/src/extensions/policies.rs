@@ -1,30 +1,124 @@
-//! Finds the ValidatingAdmissionPolicies of a request and their parameters, and carries out their verdict. The crate
+//! Finds the policies of a request and their parameters, and carries out the verdict of the validating ones. The crate
 //! minipod-apiserver-policies makes the decisions.
 
 use std::sync::Arc;
 
-use minipod_api_types::{ParameterNotFoundAction, dormant};
+use minipod_api_types::{
+    MutatingAdmissionPolicySpec, ParamKind, ParameterNotFoundAction, ValidatingAdmissionPolicySpec, dormant,
+};
 use minipod_apiserver_cache::Filter;
 use minipod_apiserver_cel::{AccessRequest, Decision, on_large_stack};
 use minipod_apiserver_http::notes;
-use minipod_apiserver_policies::{AUDIT_KEY, Binding, Denial, Input, Policy, Verdict};
+use minipod_apiserver_policies::{AUDIT_KEY, Binding, Denial, Input, Labels, MutatingPolicy, Policy, Verdict};
 use minipod_apiserver_storage::{error::ApiError, keys};
 use minipod_identity::{User, rbac, user};
-use minipod_proto::{Kind, v1::Object};
+use minipod_proto::{
+    Kind,
+    v1::{Object, ObjectMeta},
+};
 use serde_json::Value as Json;
 
-use super::{Extensions, Payload, is_exempt, review::forbidden, run_blocking, webhook_rules::wanted_resource};
+use super::{Extensions, Parsed, Payload, is_exempt, review::forbidden, run_blocking, webhook_rules::wanted_resource};
 use crate::{
+    registry::Registry,
     request::WriteRequest,
     resource::{ApiResource, CustomVersion},
 };
 
+/// The spec of a validating or a mutating policy.
+pub(super) trait PolicySpec: Sized {
+    const KIND: Kind;
+    const BINDING_KIND: Kind;
+
+    fn read(object: &Json) -> Option<Policy<Self>>;
+
+    fn kind_of_params(&self) -> Option<&ParamKind>;
+
+    /// Whether a stored policy or binding has its effect.
+    fn is_in_effect(meta: &ObjectMeta) -> bool;
+}
+
+impl PolicySpec for ValidatingAdmissionPolicySpec {
+    const KIND: Kind = Kind::ValidatingAdmissionPolicy;
+    const BINDING_KIND: Kind = Kind::ValidatingAdmissionPolicyBinding;
+
+    fn read(object: &Json) -> Option<Policy> {
+        Policy::read(object).ok()
+    }
+
+    fn kind_of_params(&self) -> Option<&ParamKind> {
+        self.param_kind.as_ref()
+    }
+
+    fn is_in_effect(meta: &ObjectMeta) -> bool {
+        dormant::is_enforced(meta)
+    }
+}
+
+impl PolicySpec for MutatingAdmissionPolicySpec {
+    const KIND: Kind = Kind::MutatingAdmissionPolicy;
+    const BINDING_KIND: Kind = Kind::MutatingAdmissionPolicyBinding;
+
+    fn read(object: &Json) -> Option<MutatingPolicy> {
+        MutatingPolicy::read_mutating(object).ok()
+    }
+
+    fn kind_of_params(&self) -> Option<&ParamKind> {
+        self.param_kind.as_ref()
+    }
+
+    fn is_in_effect(_: &ObjectMeta) -> bool {
+        true
+    }
+}
+
+/// The parsed forms of the policies of one kind, and of their bindings.
+#[derive(Default)]
+pub(super) struct Policies<Spec> {
+    policies: Parsed<Policy<Spec>>,
+    bindings: Parsed<Binding>,
+}
+
+impl<Spec: PolicySpec> Policies<Spec> {
+    /// The bindings whose rules match a request, ordered by the names of their policies and then by their own. `name`
+    /// is the name of the object, if it is known.
+    pub fn bound(&self, registry: &Registry, request: &WriteRequest, name: Option<&str>) -> Vec<BoundPolicy<Spec>> {
+        let mut bindings = registry.cache.all(Spec::BINDING_KIND);
+        if bindings.is_empty() || is_exempt(request.resource.kind()) {
+            return Vec::new();
+        }
+        let mut policies = registry.cache.all(Spec::KIND);
+        for entries in [&mut bindings, &mut policies] {
+            entries.retain(|entry| Spec::is_in_effect(entry.object.meta()));
+        }
+        let bindings = self.bindings.of_all(&bindings, |json| Binding::read(json).ok());
+        let mut all = Vec::new();
+        for policy in self.policies.of_all(&policies, Spec::read) {
+            let Some(resource) = wanted_resource(&policy.requests, request, name) else { continue };
+            for binding in bindings.iter().filter(|binding| binding.spec.policy_name == policy.name) {
+                if wanted_resource(&binding.requests, request, name).is_some() {
+                    let (policy, binding) = (Arc::clone(&policy), Arc::clone(binding));
+                    all.push(BoundPolicy { policy, binding, resource: resource.clone() });
+                }
+            }
+        }
+        all
+    }
+}
+
 /// A policy and one of its bindings, whose rules both match a request.
-pub(super) struct BoundPolicy {
-    policy: Arc<Policy>,
-    binding: Arc<Binding>,
+pub(super) struct BoundPolicy<Spec = ValidatingAdmissionPolicySpec> {
+    pub policy: Arc<Policy<Spec>>,
+    pub binding: Arc<Binding>,
     /// The version in which the policy wants the object.
-    resource: ApiResource,
+    pub resource: ApiResource,
+}
+
+impl<Spec> BoundPolicy<Spec> {
+    /// Whether the selectors of both match. See `RequestFilter::selects`.
+    pub fn selects(&self, namespace: Option<&Labels>, states: &[&Labels]) -> bool {
+        [&self.policy.requests, &self.binding.requests].iter().all(|filter| filter.selects(namespace, states))
+    }
 }
 
 /// Everything that the expressions of one binding read, but for the namespace.
@@ -36,7 +130,7 @@ struct Evaluation {
 }
 
 impl Extensions {
-    /// Runs the policies that match a request.
+    /// Runs the validating policies that match a request.
     pub(crate) async fn check_policies(
         &self,
         request: &WriteRequest<'_>,
@@ -51,15 +145,13 @@ impl Extensions {
     async fn run_policies(&self, request: &WriteRequest<'_>, payload: Payload<'_>) -> Result<(), ApiError> {
         let object = payload.object();
         let meta = object.meta();
-        let mut all = self.bound_policies(request, Some(&meta.name));
+        let mut all = self.validating_policies.bound(&self.registry, request, Some(&meta.name));
         if all.is_empty() {
             return Ok(());
         }
         let labels = self.namespace_labels(object).await?;
         let states = payload.labels();
-        all.retain(|BoundPolicy { policy, binding, .. }| {
-            [&policy.requests, &binding.requests].iter().all(|filter| filter.selects(labels.as_ref(), &states))
-        });
+        all.retain(|bound| bound.selects(labels.as_ref(), &states));
         if all.is_empty() {
             return Ok(());
         }
@@ -74,60 +166,50 @@ impl Extensions {
             let params = self.params(&bound, &meta.namespace).await;
             evaluations.push(Evaluation { bound, request, params });
         }
-        let namespace = match meta.namespace.as_str() {
-            "" => Json::Null,
-            name => self.registry.get_by_key(Kind::Namespace, name).await?.to_json(),
-        };
+        let namespace = self.namespace_object(&meta.namespace).await?;
         let authorize = self.authorizer(request.user);
         let verdict = run_blocking(move || on_large_stack(|| evaluate(&evaluations, &namespace, &authorize))).await?;
         let verdict = verdict.map_err(|message| ApiError::Refused { code: 500, message })?;
         carry_out(verdict, request, &meta.name)
     }
 
-    /// The bindings whose rules match a request, with their policies. `name` is the name of the object, if it is known.
-    pub(super) fn bound_policies(&self, request: &WriteRequest, name: Option<&str>) -> Vec<BoundPolicy> {
-        let cache = &self.registry.cache;
-        let mut bindings = cache.all(Kind::ValidatingAdmissionPolicyBinding);
-        if bindings.is_empty() || is_exempt(request.resource.kind()) {
-            return Vec::new();
+    /// The value of `namespaceObject`.
+    pub(super) async fn namespace_object(&self, name: &str) -> Result<Json, ApiError> {
+        if name.is_empty() {
+            return Ok(Json::Null);
         }
-        let mut policies = cache.all(Kind::ValidatingAdmissionPolicy);
-        for entries in [&mut bindings, &mut policies] {
-            entries.retain(|entry| dormant::is_enforced(entry.object.meta()));
-        }
-        let bindings = self.bindings.of_all(&bindings, |json| Binding::read(json).ok());
-        let mut all = Vec::new();
-        for policy in self.policies.of_all(&policies, |json| Policy::read(json).ok()) {
-            let Some(resource) = wanted_resource(&policy.requests, request, name) else { continue };
-            for binding in bindings.iter().filter(|binding| binding.spec.policy_name == policy.name) {
-                if wanted_resource(&binding.requests, request, name).is_some() {
-                    let (policy, binding) = (Arc::clone(&policy), Arc::clone(binding));
-                    all.push(BoundPolicy { policy, binding, resource: resource.clone() });
-                }
-            }
-        }
-        all
+        Ok(self.registry.get_by_key(Kind::Namespace, name).await?.to_json())
     }
 
-    /// The values of `params`. `namespace` is that of the request.
-    async fn params(&self, bound: &BoundPolicy, namespace: &str) -> Result<Vec<Json>, String> {
-        let (Some(wanted), Some(reference)) = (&bound.policy.spec.param_kind, &bound.binding.spec.param_ref) else {
-            return Ok(vec![Json::Null]);
-        };
-        let built_in = Kind::from_name(&wanted.kind).filter(|kind| kind.api_version() == wanted.api_version);
+    /// The resource that has a policy's parameters; `None` if the cluster lacks their kind.
+    pub(super) fn resource_of_params(&self, wanted: &ParamKind) -> Option<ApiResource> {
         let is_wanted = |served: &CustomVersion| {
             served.definition.kind() == wanted.kind && served.version().api_version == wanted.api_version
         };
-        let served = if built_in.is_some() { None } else { self.custom_versions().into_iter().find(is_wanted) };
-        let Some(kind) = built_in.or(served.as_ref().map(|_| Kind::Custom)) else {
+        match Kind::from_name(&wanted.kind).filter(|kind| kind.api_version() == wanted.api_version) {
+            Some(kind) => Some(kind.into()),
+            None => self.custom_versions().into_iter().find(is_wanted).map(ApiResource::Custom),
+        }
+    }
+
+    /// The values of `params`. `namespace` is that of the request.
+    pub(super) async fn params<Spec: PolicySpec>(
+        &self,
+        bound: &BoundPolicy<Spec>,
+        namespace: &str,
+    ) -> Result<Vec<Json>, String> {
+        let (Some(wanted), Some(reference)) = (bound.policy.spec.kind_of_params(), &bound.binding.spec.param_ref)
+        else {
+            return Ok(vec![Json::Null]);
+        };
+        let Some(resource) = self.resource_of_params(wanted) else {
             let name = format!("{}, Kind={}", wanted.api_version, wanted.kind);
             return Err(format!(
                 "failed to configure policy: failed to find resource referenced by paramKind: '{name}'"
             ));
         };
         let failed = |why: &str| format!("failed to configure binding: {why}");
-        let is_namespaced = served.as_ref().map_or(kind.namespaced(), |served| served.definition.is_namespaced);
-        let namespace = match (is_namespaced, reference.namespace.as_str()) {
+        let namespace = match (resource.is_namespaced(), reference.namespace.as_str()) {
             (false, "") => "",
             (false, _) => {
                 return Err(failed("paramRef.namespace must not be provided for a cluster-scoped `paramKind`"));
@@ -139,7 +221,7 @@ impl Extensions {
             (true, "") => namespace,
             (true, named) => named,
         };
-        let found = self.find_params(kind, served.as_ref(), namespace, &bound.binding).await;
+        let found = self.find_params(resource.kind(), resource.custom(), namespace, &bound.binding).await;
         let found = found.map_err(|error| failed(&error.to_string()))?;
         if found.is_empty() && reference.parameter_not_found_action == ParameterNotFoundAction::Deny {
             return Err(failed("no params found for policy binding with `Deny` parameterNotFoundAction"));

@@ -1,12 +1,12 @@
 //! Calls admission webhooks, and carries out their answers.
 
-use std::{collections::BTreeSet, sync::Arc, time::Instant};
+use std::{sync::Arc, time::Instant};
 
 use futures_util::future::join_all;
-use minipod_api_types::{FailurePolicy, ReinvocationPolicy};
+use minipod_api_types::FailurePolicy;
 use minipod_apiserver_cel::on_large_stack;
 use minipod_apiserver_http::{notes, operations};
-use minipod_apiserver_kinds::{self as kinds, ObjectDraft, Subresource, WriteContext};
+use minipod_apiserver_kinds::ObjectDraft;
 use minipod_apiserver_policies::{Input, Webhook};
 use minipod_apiserver_storage::error::ApiError;
 use minipod_identity::User;
@@ -15,16 +15,14 @@ use serde_json::Value as Json;
 
 use super::{
     Extensions, Payload,
+    mutation::{Outcome, changed_object},
     review::{Review, forbidden},
-    run_blocking, scale,
+    run_blocking,
     webhook_metrics::timed,
     webhook_response::{AdmissionResponse, Patches},
     webhook_rules::{MUTATING, VALIDATING, wanted_resource},
 };
-use crate::{
-    request::{Operation, WriteRequest},
-    resource::ApiResource,
-};
+use crate::{request::WriteRequest, resource::ApiResource};
 
 /// A webhook has got a request, and has not refused it.
 struct Allowed {
@@ -37,45 +35,23 @@ struct Allowed {
 }
 
 impl Extensions {
-    /// Lets the mutating webhooks change `new`, one after the other. In a second round, a webhook with
-    /// `reinvocationPolicy: IfNeeded` is called again if another one has changed the object since its call.
+    /// Lets one mutating webhook change `new`.
     ///
     /// # Errors
-    /// When a webhook refuses the object, or fails and must not be ignored.
-    pub(crate) async fn mutate(
+    /// When the webhook refuses the object, or fails and must not be ignored.
+    pub(super) async fn run_mutating_webhook(
         &self,
+        webhook: &Arc<Webhook>,
         request: &WriteRequest<'_>,
         old: Option<&ObjectDraft>,
         new: &mut ObjectDraft,
-    ) -> Result<(), ApiError> {
-        for request in request.as_reviewed() {
-            let webhooks = self.webhooks_for(MUTATING, &request);
-            let mut up_to_date = BTreeSet::new();
-            let mut outdated = BTreeSet::new();
-            for is_second_round in [false, true] {
-                for (index, webhook) in webhooks.iter().enumerate() {
-                    if is_second_round && !outdated.contains(&index) {
-                        continue;
-                    }
-                    let call = Box::pin(self.call(webhook, &request, Payload::Object { old, new }));
-                    let Some(allowed) = timed(call).await? else {
-                        continue;
-                    };
-                    let patched = patched(&request, new, allowed);
-                    if let Some(changed) = patched.map_err(|why| failed(webhook, &format!("its patch: {why}")))? {
-                        *new = changed;
-                        if let Some(custom) = request.resource.custom() {
-                            self.convert_draft(custom, new).await?;
-                        }
-                        outdated.append(&mut up_to_date);
-                    }
-                    if webhook.spec.reinvocation_policy == ReinvocationPolicy::IfNeeded {
-                        up_to_date.insert(index);
-                    }
-                }
-            }
-        }
-        Ok(())
+    ) -> Result<Outcome, ApiError> {
+        let call = Box::pin(self.call(webhook, request, Payload::Object { old, new }));
+        let Some(allowed) = timed(call).await? else { return Ok(Outcome::Skipped) };
+        let patched = patched(request, new, allowed).map_err(|why| failed(webhook, &format!("its patch: {why}")))?;
+        let Some(changed) = patched else { return Ok(Outcome::Unchanged) };
+        self.take_over(request, new, changed).await?;
+        Ok(Outcome::Changed)
     }
 
     /// Asks the mutating webhooks about a request that has no object to change, such as a deletion.
@@ -195,32 +171,11 @@ fn failed(webhook: &Webhook, why: &str) -> ApiError {
 
 /// The object after a webhook's patch, with its defaults; `None` if nothing changes.
 fn patched(request: &WriteRequest, object: &ObjectDraft, allowed: Allowed) -> Result<Option<ObjectDraft>, String> {
-    let Allowed { mut resource, sent_object, added, patch } = allowed;
+    let Allowed { resource, sent_object, added, patch } = allowed;
     if patch.is_empty() {
         return Ok(None);
     }
     let patch: Vec<_> = serde_json::from_value(patch.into()).map_err(|error| error.to_string())?;
-    let mut json = operations::run(&patch, sent_object.clone())?;
-    if json == sent_object {
-        return Ok(None);
-    }
-    let changes = |pointer: &str| json.pointer(pointer) != sent_object.pointer(pointer);
-    let renames_stored = changes("/metadata/name") && request.operation == Operation::Update;
-    if renames_stored || ["/apiVersion", "/kind", "/metadata/namespace"].into_iter().any(changes) {
-        return Err("it makes another object: want the same kind, namespace and name".into());
-    }
-    let new = if request.subresource == Subresource::Scale {
-        resource = request.resource.clone();
-        scale::with_replicas(&object.to_object(), &resource, scale::replicas(&json).map_err(|error| error.to_string())?)
-    } else {
-        added.remove_unused(&mut json);
-        // A webhook that was built for a newer Kubernetes may add fields that this server does not know.
-        resource.remove_unknown_fields(&mut json);
-        resource.decode(json).map_err(|problems| problems.to_string())?
-    };
-    let mut new = ObjectDraft::from(new);
-    new.meta_mut().managed_fields_json.clone_from(&object.meta().managed_fields_json);
-    let context = WriteContext { custom_version: resource.custom_schema(), ..WriteContext::default() };
-    kinds::set_defaults(&mut new, &context);
-    Ok(Some(new))
+    let json = operations::run(&patch, sent_object.clone())?;
+    changed_object(request, object, resource, &sent_object, &added, json)
 }

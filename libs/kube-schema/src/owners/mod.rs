@@ -6,6 +6,7 @@
 //! fails with a *conflict*, unless it is forced.
 
 mod merge;
+mod overlay;
 mod set;
 #[cfg(test)]
 mod tests;
@@ -13,6 +14,7 @@ mod tests;
 use minipod_proto::validate::MAX_ANNOTATION_BYTES;
 use serde_json::{Value as Json, json};
 
+pub use self::overlay::overlay;
 use self::set::Set;
 use crate::{Schema, text};
 
