@@ -115,6 +115,30 @@ impl Reason {
         }
     }
 
+    /// The reason in the words of Kubernetes' scheduler. Empty if Kubernetes has no single phrase for the reason.
+    fn kubernetes_phrases(&self) -> Vec<String> {
+        let phrase = match self {
+            Reason::Insufficient(all) => {
+                let phrase = |short: &Shortfall| match short.resource.as_str() {
+                    "pods" => "Too many pods".to_owned(),
+                    resource => format!("Insufficient {resource}"),
+                };
+                return all.iter().map(phrase).collect();
+            }
+            Reason::Volumes(_) | Reason::Held | Reason::NoLabel(_) => return Vec::new(),
+            // In Kubernetes, a node that is not ready has a taint.
+            Reason::Static(StaticReason::NotReady | StaticReason::Taint(_)) => "had untolerated taint(s)",
+            Reason::Static(StaticReason::Unschedulable) => "were unschedulable",
+            Reason::Static(StaticReason::Selector) => "didn't match Pod's node affinity/selector",
+            Reason::DataOn(_) => "didn't match PersistentVolume's node affinity",
+            Reason::Port(_) | Reason::GatewayPort(_) => "didn't have free ports for the requested pod ports",
+            Reason::Spread { .. } => "didn't match pod topology spread constraints",
+            Reason::Affinity { .. } => "didn't match pod affinity rules",
+            Reason::AntiAffinity { .. } => "didn't match pod anti-affinity rules",
+        };
+        vec![format!("node(s) {phrase}")]
+    }
+
     /// Whether the pod might fit if pods on the node ended.
     pub fn helps_to_evict(&self) -> bool {
         match self {
@@ -159,10 +183,23 @@ impl Explanation {
     pub fn available(&self) -> usize {
         self.nodes.iter().filter(|node| node.reason.is_none()).count()
     }
-}
 
-impl fmt::Display for Explanation {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+    /// The message of the pod's condition and event. Kubernetes' summary stands before the reasons of the nodes,
+    /// because programs search the message for phrases such as `Insufficient cpu`.
+    pub fn condition_message(&self) -> String {
+        let mut counts: BTreeMap<String, usize> = BTreeMap::new();
+        for phrase in self.nodes.iter().filter_map(|node| node.reason.as_ref()).flat_map(Reason::kubernetes_phrases) {
+            *counts.entry(phrase).or_default() += 1;
+        }
+        let phrases: Vec<String> = counts.iter().map(|(phrase, count)| format!("{count} {phrase}")).collect();
+        let mut message = String::new();
+        // A write to a String cannot fail.
+        let _ = self.write(&mut message, &phrases.join(", "));
+        message
+    }
+
+    /// Writes the number of available nodes, then `summary` unless it is empty, and then the reasons.
+    fn write(&self, f: &mut impl fmt::Write, summary: &str) -> fmt::Result {
         if !self.gates.is_empty() {
             return write!(f, "scheduling gates are closed: {}", self.gates.join(", "));
         }
@@ -171,6 +208,10 @@ impl fmt::Display for Explanation {
         }
         write!(f, "{}/{} nodes are available", self.available(), self.nodes.len())?;
         let mut separator = ": ";
+        if !summary.is_empty() {
+            write!(f, "{separator}{summary}")?;
+            separator = "; ";
+        }
         let reasons = self.nodes.iter().filter_map(|node| Some((&node.node, node.reason.as_ref()?)));
         if self.nodes.len() <= MAX_NAMED_NODES {
             for (node, reason) in reasons {
@@ -205,6 +246,12 @@ impl fmt::Display for Explanation {
             separator = "; ";
         }
         Ok(())
+    }
+}
+
+impl fmt::Display for Explanation {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.write(f, "")
     }
 }
 
@@ -298,5 +345,33 @@ impl Core {
                 }
             }
         })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_condition_has_the_phrases_that_programs_search() {
+        let short = |resources: &[&str]| {
+            let of = |name: &&str| Shortfall { resource: (*name).to_owned(), requested: 2, free: 1 };
+            Reason::Insufficient(resources.iter().map(of).collect())
+        };
+        let taint = Reason::Static(StaticReason::Taint("a:NoSchedule".to_owned()));
+        for (reasons, start) in [
+            (vec![short(&["cpu", "memory"]), short(&["cpu"])], "2 Insufficient cpu, 1 Insufficient memory; n0: cpu"),
+            (vec![short(&["pods", "a.io/gpu"])], "1 Insufficient a.io/gpu, 1 Too many pods; n0: pods short"),
+            (vec![taint, Reason::Static(StaticReason::NotReady)], "2 node(s) had untolerated taint(s); n0: taint"),
+            (vec![Reason::Static(StaticReason::Selector)], "1 node(s) didn't match Pod's node affinity/selector; n0"),
+            (vec![Reason::GatewayPort(80), Reason::Held], "1 node(s) didn't have free ports for the requested pod"),
+            (vec![Reason::Held], "n0: reserved"),
+            (vec![short(&["cpu"]); 9], "9 Insufficient cpu; 9: too little cpu"),
+        ] {
+            let wanted = format!("0/{} nodes are available: {start}", reasons.len());
+            let on_node = |(index, reason)| NodeReason { node: format!("n{index}"), reason: Some(reason) };
+            let why = Explanation::new(Vec::new(), reasons.into_iter().enumerate().map(on_node).collect());
+            assert!(why.condition_message().starts_with(&wanted), "{}", why.condition_message());
+        }
     }
 }

@@ -187,11 +187,11 @@ impl Planner {
         if !complete || placed.len() < missing {
             // Compute the explanation before the placed members are taken back, because they also use resources.
             let why = refused.filter(|_| is_report_due).map(|pod| {
-                match (self.node_of_shared_claim(pod, &pods), self.core.explain(pod)) {
+                match (self.node_of_shared_claim(pod, &pods), self.core.explain(pod).condition_message()) {
                     (Some(node), why) => {
                         format!("all pods of a volume claim go to one node, here {}; {why}", self.core.node_name(node))
                     }
-                    (None, why) => why.to_string(),
+                    (None, why) => why,
                 }
             });
             for (pod, _) in &placed {
@@ -227,7 +227,7 @@ impl Planner {
             // The minimum count is placed, but this member fits nowhere. The remaining members will be bound one by
             // one.
             Some(pod) => {
-                let why = is_report_due.then(|| self.core.explain(pod).to_string());
+                let why = is_report_due.then(|| self.core.explain(pod).condition_message());
                 self.keep_waiting(key, why, now_ms);
             }
             None => {
