@@ -92,7 +92,7 @@ fn finish(owned: &[SharedObject], tally: &Tally, conditions: &mut Conditions, pl
         let message = conditions.message(target).to_owned();
         conditions.set(last, "True", &reason, &message);
         match last == SUCCESS.1 {
-            true => plan.events.push(("Completed", message)),
+            true => plan.events.push(("Completed", format!("Job completed - {message}"))),
             false => plan.warning = Some(("Failed", message)),
         }
     }
