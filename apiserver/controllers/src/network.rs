@@ -56,6 +56,7 @@ pub fn route(key: &str, slices: &[SharedObject], view: &dyn ClusterView) -> Opti
         cluster_ip: spec.cluster_ip.clone(),
         external_name: spec.external_name.clone(),
         is_sticky: spec.session_affinity == SessionAffinity::ClientIP,
+        sticky_seconds: service_traffic::own_affinity_s(spec).filter(|_| is_enforced).unwrap_or(0),
         is_internal_local: spec.internal_traffic_policy == TrafficPolicy::Local,
         is_external_local: spec.external_traffic_policy == TrafficPolicy::Local,
         ports: spec.ports.iter().map(routed_port).collect(),
@@ -255,6 +256,22 @@ mod tests {
                 let route = route_of(&meta, spec, "on", &[]);
                 assert_eq!((route.health_check_node_port, route.is_of_other_proxy), want);
             }
+        }
+    }
+
+    #[test]
+    fn nodes_get_only_a_timeout_of_affinity_that_a_client_has_chosen() {
+        for (mark, affinity, seconds, want) in [
+            (MARK, "ClientIP", 60, (true, 60)),
+            ("", "ClientIP", 60, (true, 0)),
+            (MARK, "ClientIP", 10_800, (true, 0)),
+            (MARK, "ClientIP", 86_401, (true, 0)),
+            (MARK, "None", 60, (false, 0)),
+        ] {
+            let config = format!("sessionAffinityConfig: {{clientIP: {{timeoutSeconds: {seconds}}}}}");
+            let spec = format!("sessionAffinity: {affinity}, {config}");
+            let route = route_of(&format!("annotations: {{{mark}}}"), &spec, "on", &[]);
+            assert_eq!((route.is_sticky, route.sticky_seconds), want, "{mark} {spec}");
         }
     }
 

@@ -231,6 +231,8 @@ mod tests {
             (&annotated("wrong"), "type: LoadBalancer", true),
             ("", LOCAL, true),
             ("", "trafficDistribution: PreferClose", true),
+            ("", "sessionAffinity: ClientIP, sessionAffinityConfig: {clientIP: {timeoutSeconds: 60}}", true),
+            ("", "sessionAffinity: ClientIP", false),
             ("labels: {service.kubernetes.io/service-proxy-name: other}", "", true),
             ("labels: {service.kubernetes.io/headless: ''}", "", true),
             ("labels: {service.kubernetes.io/headless: ''}", "clusterIP: None", false),

@@ -5,7 +5,7 @@
 
 use minipod_proto::{cidr, v1::ObjectMeta};
 
-use crate::{ParsedContent, Service, ServiceSpec, ServiceType, TrafficDistribution, TrafficPolicy};
+use crate::{ParsedContent, Service, ServiceSpec, ServiceType, SessionAffinity, TrafficDistribution, TrafficPolicy};
 
 /// The field of the spec with the port at which the nodes tell a balancer whether they have a pod of the Service.
 pub const HEALTH_PORT: &str = "healthCheckNodePort";
@@ -17,6 +17,9 @@ pub const SOURCE_RANGES: &str = "service.beta.kubernetes.io/load-balancer-source
 pub const HEADLESS: &str = "service.kubernetes.io/headless";
 /// The label of a node with its zone.
 pub const ZONE: &str = "topology.kubernetes.io/zone";
+/// The default and the largest value of `sessionAffinityConfig.clientIP.timeoutSeconds`.
+const USUAL_AFFINITY_S: u32 = 10_800;
+const LONGEST_AFFINITY_S: u32 = 86_400;
 /// kube-proxy makes no rules for a Service with one of these labels.
 const OTHER_PROXY_LABELS: [&str; 2] = ["service.kubernetes.io/service-proxy-name", HEADLESS];
 /// With the value `Auto`, Kubernetes divides the endpoints among the zones by their CPUs. minipod does not.
@@ -40,9 +43,18 @@ pub fn rules_needing_mark(service: &ObjectMeta, content: &ParsedContent<Service>
         ("loadBalancerSourceRanges", source_ranges(service, content).is_some()),
         (HEALTH_PORT, needs_health_port(spec)),
         ("trafficDistribution", spec.traffic_distribution != TrafficDistribution::Unset),
+        ("sessionAffinityConfig", own_affinity_s(spec).is_some()),
     ];
     let asked = fields.into_iter().filter_map(|(field, is_asked)| is_asked.then_some(field));
     asked.chain(other_proxy_label(service)).collect()
+}
+
+/// The timeout of a Service's session affinity, if it is valid and not the default.
+#[must_use]
+pub fn own_affinity_s(spec: &ServiceSpec) -> Option<u32> {
+    let seconds = u32::try_from(spec.session_affinity_config().client_ip().timeout_seconds()).ok()?;
+    let is_own = seconds != USUAL_AFFINITY_S && (1..=LONGEST_AFFINITY_S).contains(&seconds);
+    (is_own && spec.session_affinity == SessionAffinity::ClientIP).then_some(seconds)
 }
 
 /// Whether a Service with this spec gets a `healthCheckNodePort`.

@@ -92,8 +92,6 @@ impl Row {
     }
 }
 
-/// The default of `sessionAffinityConfig.clientIP.timeoutSeconds`.
-const AFFINITY_S: i64 = 10_800;
 /// Kubernetes gives the groups of custom resources this priority. Only a higher one asks for an earlier place.
 const CUSTOM_GROUP_PRIORITY: i64 = 1_000;
 /// With this annotation, Kubernetes lets the pods of a service account use only the Secrets that the account lists.
@@ -137,13 +135,6 @@ const ROWS: &[Row] = &[
         asks: |_, parent| parent["medium"] != "Memory",
         reason: "nodes do not limit a helper's use of the disk, because an eviction would end the app",
         advice: "use an emptyDir with the medium Memory",
-    },
-    Row {
-        kind: Kind::Service,
-        paths: &["spec.sessionAffinityConfig"],
-        asks: |config, _| config["clientIP"]["timeoutSeconds"].as_i64().is_some_and(|seconds| seconds != AFFINITY_S),
-        reason: "the client's address chooses the pod, without a timeout",
-        advice: "remove the field",
     },
     Row {
         kind: Kind::Service,
@@ -254,6 +245,13 @@ const ROWS: &[Row] = &[
         asks: |_, _| true,
         reason: "a node asks for the driver's limit of volumes only when the driver registers",
         advice: "restart the driver's pod after the limit changes",
+    },
+    Row {
+        kind: Kind::CSIDriver,
+        paths: &["spec.preventPodSchedulingIfMissing"],
+        asks: |value, _| value == true,
+        reason: "the field is alpha, and Kubernetes ignores it too by default",
+        advice: "give the pods a nodeSelector for the driver's nodes",
     },
     Row {
         kind: Kind::ServiceAccount,

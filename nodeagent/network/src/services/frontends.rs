@@ -10,7 +10,7 @@ use minipod_proto::v1::{RefusedPort, ServiceRoute};
 pub(super) use super::grants::Frontend;
 use super::grants::{Cause, Grants, Refusal, Request};
 use super::machine::{Holder, Machine};
-use super::targets::{self, NodeLocation, ServiceHealth, Target};
+use super::targets::{self, Affinity, NodeLocation, ServiceHealth, Target};
 use crate::Protocol;
 
 /// The Service of the API. The agent forwards it to the API server that it uses itself, see [`crate::ApiForward`].
@@ -279,10 +279,10 @@ impl Routing {
                 let port = WaitingPort { service: key.as_str().into(), port: route.ports[index].port, timeout };
                 Arc::make_mut(&mut self.waiting).0.insert(frontend, port);
             }
-            let is_sticky = route.is_sticky && !backends.is_empty();
+            let affinity = Affinity::of(route).filter(|_| !backends.is_empty());
             targets.insert(
                 frontend,
-                Target { backends, is_sticky, clients: targets::clients(route, frontend, &self.machine) },
+                Target { backends, affinity, clients: targets::clients(route, frontend, &self.machine) },
             );
         }
         let part = Part { cluster_ip: is_first.then_some(*cluster_ip), frontends: targets.keys().copied().collect() };
@@ -425,7 +425,7 @@ mod tests {
         for (zone, want) in [("west", &[1][..]), ("west", &[]), ("", &[2])] {
             let stale = routing.set_zone(zone);
             let delta = routing.change(stale, None);
-            assert!(delta.after.targets.values().all(|target| target.is_sticky));
+            assert!(delta.after.targets.values().all(|target| target.affinity.is_some()));
             assert_eq!(delta.after.targets.values().map(|target| target.backends.len()).collect::<Vec<_>>(), want);
         }
     }

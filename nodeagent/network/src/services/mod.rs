@@ -10,12 +10,16 @@
 //! | `targets.rs` | decides which endpoints of a Service this node uses, and which clients it accepts |
 //! | `frontends.rs` | decides which addresses lead to which endpoints on this node |
 //! | `table.rs` | writes the commands for nft that make or change the table of Services |
+//! | `affinity.rs` | writes the rules by which a client keeps its endpoint |
+//! | `removal.rs` | empties the table but for the clients that these rules have recorded |
 //! | `sessions.rs` | decides which senders of UDP and SCTP get another endpoint |
 
+mod affinity;
 mod frontends;
 mod grants;
 mod listeners;
 mod machine;
+mod removal;
 mod sessions;
 mod socket_tables;
 mod table;
@@ -110,13 +114,11 @@ impl ServiceRules {
         let delta = self.routing.change(std::mem::take(&mut self.pending), machine);
         self.unsettled.extend(sessions::concerned(&delta));
         let (mut table, commands) = Table::after(self.table.take(), &place, self.routing.frontends(), &delta);
-        if !commands.is_empty() {
-            firewall::nft(&commands).map_err(NetError::Rules)?;
-        }
+        table.load(&commands).map_err(NetError::Rules)?;
         if self.routing.needs_queue() && !std::mem::replace(&mut table.has_queue, true) {
             self.lead_into_queue(&place.table());
         }
-        if table.is_new {
+        if table.is_new() {
             // Endpoints may have gone while the agent was down. Senders may have begun while the rules were missing.
             self.unsettled.extend(self.routing.frontends().targets.keys().copied().filter(sessions::has_sessions));
             if let Err(error) = firewall::nft(&table::failover(&place)) {

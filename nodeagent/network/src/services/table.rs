@@ -3,20 +3,21 @@
 //! The first packet of a connection costs two lookups, however many Services there are. The map `*_chains` leads from
 //! its frontend to the chain for the frontend's number of backends. That chain draws a number, and a map `*_backends_*`
 //! leads from the frontend and this number to the backend. So a change of a Service changes only elements of maps.
-//! A frontend that accepts only some clients has a [`Gate`] between the two lookups.
+//! A frontend that accepts only some clients has a [`Gate`] between the two lookups. If clients keep their backend, an
+//! [`AffinityChain`] comes before the second lookup, and usually chooses in its place.
 //!
 //! The key of the second map contains the drawn number. nft 1.0.2 refuses such a key.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write as _;
+use std::io;
 use std::net::Ipv4Addr;
 use std::sync::Arc;
 
-use sha2::{Digest, Sha256};
-
-use super::Place;
+use super::affinity::{AffinityChain, AffinityParts, digest_name};
 use super::frontends::{Delta, Frontend, Frontends};
 use super::targets::Target;
+use super::{Place, removal};
 use crate::sleep::queue_rule::CHAIN;
 use crate::{Cidr, firewall};
 
@@ -39,7 +40,7 @@ struct Group {
 impl Group {
     fn of(frontend: &Frontend, target: &Target) -> Group {
         let most = target.backends.len().next_multiple_of(GROUP_CHAINS);
-        Group { has_address: frontend.address.is_some(), is_sticky: target.is_sticky, most }
+        Group { has_address: frontend.address.is_some(), is_sticky: target.affinity.is_some(), most }
     }
 
     fn chain(self, backends: usize) -> String {
@@ -96,8 +97,7 @@ impl Gate {
 
     /// The name is a digest, so a gate never changes, and frontends with equal gates share one.
     fn chain(&self) -> String {
-        let digest = Sha256::new().chain_update(self.rules()).chain_update(&self.next).finalize();
-        format!("gate_{:032x}", digest.first_chunk().copied().map_or(0, u128::from_be_bytes))
+        digest_name("gate", &(self.rules() + &self.next))
     }
 }
 
@@ -105,8 +105,19 @@ impl Gate {
 fn choosing_chain(frontend: &Frontend, target: &Target) -> String {
     match target.backends.len() {
         0 => "asleep".to_owned(),
-        count => Group::of(frontend, target).chain(count),
+        count => {
+            affinity_chain(frontend, target).map_or_else(|| Group::of(frontend, target).chain(count), |it| it.name)
+        }
     }
+}
+
+fn affinity_chain(frontend: &Frontend, target: &Target) -> Option<AffinityChain> {
+    target.affinity.as_ref()?;
+    AffinityChain::of(frontend, target, MARK, &Group::of(frontend, target).chain(target.backends.len()))
+}
+
+fn affinity_chains(frontends: &Frontends) -> impl Iterator<Item = AffinityChain> {
+    frontends.targets.iter().filter_map(|(frontend, target)| affinity_chain(frontend, target))
 }
 
 /// The kernel's table.
@@ -118,10 +129,11 @@ pub(super) struct Table {
     groups: BTreeSet<Group>,
     /// Each gate with the number of its frontends.
     gates: BTreeMap<Gate, usize>,
+    affinity: AffinityParts,
     /// The backends that are pods of this node, each with the number of its uses.
     own_backends: BTreeMap<Ipv4Addr, usize>,
-    /// Whether the last commands have created the table, and not only changed it.
-    pub is_new: bool,
+    /// Whether the last commands replace the kernel's table, and do not only change it.
+    is_replaced: bool,
     /// Whether the agent has tried to add the rule that leads into its queue.
     pub has_queue: bool,
 }
@@ -196,12 +208,12 @@ fn family(has_address: bool) -> &'static str {
 }
 
 impl Table {
-    /// The table with the frontends `all`, and the commands that make it. `delta` is the way from the frontends of the
-    /// old table to `all`.
+    /// The table with the frontends `all`, and the commands for [`Table::load`]. `delta` is the way from the frontends
+    /// of the old table to `all`.
     pub fn after(old: Option<Table>, place: &Place, all: &Frontends, delta: &Delta) -> (Table, String) {
         let exists = !all.cluster_ips.is_empty();
         if let Some(mut table) = old.filter(|old| old.place == *place && old.exists == exists) {
-            table.is_new = false;
+            table.is_replaced = false;
             let commands = table.change(&delta.before, &delta.after);
             return (table, commands);
         }
@@ -210,16 +222,40 @@ impl Table {
             exists,
             groups: BTreeSet::new(),
             gates: BTreeMap::new(),
+            affinity: AffinityParts::default(),
             own_backends: BTreeMap::new(),
-            is_new: exists,
+            is_replaced: true,
             has_queue: false,
         };
-        let mut commands = firewall::delete_table(&place.table());
-        if exists {
-            commands += &rules(place);
-            commands += &table.change(&Frontends::default(), all);
-        }
+        let commands = if exists { rules(place) + &table.change(&Frontends::default(), all) } else { String::new() };
         (table, commands)
+    }
+
+    /// Whether the last commands create the table.
+    pub fn is_new(&self) -> bool {
+        self.is_replaced && self.exists
+    }
+
+    /// Gives the last commands to the kernel, in one transaction. A new table takes over the sets of clients, so the
+    /// clients keep their backends when the agent restarts.
+    pub fn load(&self, commands: &str) -> io::Result<()> {
+        if !self.is_replaced {
+            return if commands.is_empty() { Ok(()) } else { firewall::nft(commands) };
+        }
+        let name = self.place.table();
+        let mut failure = None;
+        if !self.affinity.sets.is_empty() {
+            let removal = removal::all_but_sets(&name, |set| self.affinity.sets.contains_key(set));
+            match removal.and_then(|removal| firewall::nft(&(removal + commands))) {
+                Ok(()) => return Ok(()),
+                Err(error) => failure = Some(error),
+            }
+        }
+        firewall::nft(&(firewall::delete_table(&name) + commands))?;
+        if let Some(error) = failure {
+            tracing::warn!(%error, "the clients of Services with sessionAffinity may get other pods");
+        }
+        Ok(())
     }
 
     /// The commands that replace the frontends `old` by `new`.
@@ -242,12 +278,15 @@ impl Table {
         edits.change_set("cluster_ips", &old.cluster_ips, &new.cluster_ips, Ipv4Addr::to_string);
         edits.change_set("left_alone", &old.left_alone, &new.left_alone, key_of);
         self.count_own_backends(old, new, &mut edits);
+        commands.extend(affinity_chains(new).map(|chain| self.affinity.add(&name, chain)));
         commands += &self.add_gates(new);
         for ((is_added, set), elements) in edits.0 {
             let verb = if is_added { "add" } else { "delete" };
             let _ = writeln!(commands, "{verb} element ip {name} {set} {{ {} }}", elements.join(", "));
         }
-        commands + &self.remove_gates(old)
+        commands += &self.remove_gates(old);
+        commands.extend(affinity_chains(old).map(|chain| self.affinity.remove(&name, chain)));
+        commands
     }
 
     /// Counts the gates of these frontends. Returns the commands that add the new ones.
@@ -399,25 +438,28 @@ pub(super) fn failover(place: &Place) -> String {
 #[cfg(test)]
 mod tests {
     use std::io::ErrorKind;
-    use std::net::{SocketAddrV4, TcpStream};
+    use std::net::{IpAddr, SocketAddrV4, TcpListener, TcpStream};
     use std::process::Command;
     use std::time::Duration;
 
+    use minipod_proto::v1::ServiceRoute;
     use nix::sched::{CloneFlags, unshare};
 
     use super::super::frontends::Routing;
-    use super::super::testing::{random_changes, random_machine};
+    use super::super::testing::{changes, endpoint, machine, random_changes, random_machine, service};
     use super::*;
     use crate::Protocol;
 
-    /// The words of all elements in the kernel's table and the names of its gates, in a fixed order.
+    /// The words of all elements in the kernel's table and the names that are digests, in a fixed order.
     fn elements() -> Vec<String> {
         let listed = Command::new("nft").args(["list", "ruleset"]).output().expect("install nftables");
         let text = String::from_utf8_lossy(&listed.stdout).into_owned();
         let lists = text.split("elements = {").skip(1).filter_map(|rest| Some(rest.split_once('}')?.0));
         let mut all: Vec<String> =
             lists.flat_map(|list| list.split(',')).map(|element| element.trim().to_owned()).collect();
-        all.extend(text.lines().filter(|line| line.contains("chain gate_")).map(str::to_owned));
+        let is_digest =
+            |line: &&str| ["chain gate_", "chain affinity_", "set clients_"].iter().any(|it| line.contains(it));
+        all.extend(text.lines().filter(is_digest).map(str::to_owned));
         all.sort();
         all
     }
@@ -440,7 +482,7 @@ mod tests {
             }
             let address = Ipv4Addr::new(10, 43, 0, 9);
             let frontend = Frontend { address: Some(address), protocol: Protocol::Tcp, port: 80 };
-            let target = Target { backends: vec![SocketAddrV4::new(address, 8080)], is_sticky: false, clients: None };
+            let target = Target { backends: vec![SocketAddrV4::new(address, 8080)], affinity: None, clients: None };
             let map = Group::of(&frontend, &target).map();
             let all =
                 Frontends { targets: [(frontend, target)].into(), cluster_ips: [address].into(), ..Default::default() };
@@ -462,9 +504,102 @@ mod tests {
             let vpn =
                 "table ip vpn { chain out { type filter hook output priority mangle; meta mark set 0xca6c; }; }\n";
             firewall::nft(&(rules(&place) + vpn)).expect("the rules");
-            let listener = std::net::TcpListener::bind("192.0.2.2:80").expect("a port");
+            let listener = TcpListener::bind("192.0.2.2:80").expect("a port");
             let stream = TcpStream::connect("192.0.2.2:80").expect("a connection");
             assert_eq!(listener.accept().expect("a client").1, stream.local_addr().expect("an address"));
+        });
+    }
+
+    /// A node with one Service whose clients keep their backend. The machine itself is the client and all backends.
+    struct StickyNode {
+        place: Place,
+        routing: Routing,
+        table: Option<Table>,
+        backends: TcpListener,
+    }
+
+    impl StickyNode {
+        fn new(place: Place) -> StickyNode {
+            for arguments in ["link set lo up", "address add 10.43.0.9/32 dev lo", "address add 10.42.0.1/24 dev lo"] {
+                assert!(Command::new("ip").args(arguments.split(' ')).status().expect("install iproute2").success());
+            }
+            let backends = TcpListener::bind("0.0.0.0:8").expect("a port");
+            StickyNode { place, routing: Routing::new("a"), table: None, backends }
+        }
+
+        /// `ends` has the last number of each backend's address.
+        fn serve(&mut self, sticky_seconds: u32, ends: impl IntoIterator<Item = u8>) {
+            let endpoints = ends.into_iter().map(|end| endpoint(&format!("10.42.0.{end}"), "a")).collect();
+            let route = ServiceRoute { is_sticky: true, sticky_seconds, endpoints, ..service("s 80 30001", 9) };
+            let delta = self.routing.change(changes([route]), Some(machine("")));
+            let (table, commands) = Table::after(self.table.take(), &self.place, self.routing.frontends(), &delta);
+            table.load(&commands).expect(&commands);
+            if table.is_new() {
+                firewall::nft(&failover(&self.place)).expect("the rules for a dead backend");
+            }
+            self.table = Some(table);
+        }
+
+        /// The backend of several connections to the cluster IP and to the node port.
+        fn backend(&self) -> u8 {
+            let reached = [80, 30_001].repeat(4).into_iter().map(|port| {
+                let _client = TcpStream::connect(("10.43.0.9", port)).expect("a connection");
+                self.backends.accept().expect("a client").0.local_addr().expect("an address").ip()
+            });
+            match Vec::from_iter(reached.collect::<BTreeSet<_>>())[..] {
+                [IpAddr::V4(only)] => only.octets()[3],
+                ref several => panic!("the client has reached {several:?}"),
+            }
+        }
+
+        /// Has the effect of the timeout.
+        fn forget_clients(&self) {
+            let sets = self.table.iter().flat_map(|table| table.affinity.sets.keys());
+            let commands: Vec<_> = sets.map(|set| format!("flush set ip {} {set}\n", self.place.table())).collect();
+            firewall::nft(&commands.concat()).expect("empty sets");
+        }
+    }
+
+    #[test]
+    fn a_client_keeps_its_backend_until_the_backend_goes_or_the_timeout_ends() {
+        in_own_network(|place| {
+            let mut node = StickyNode::new(place);
+            node.serve(60, 2..6);
+            let first = node.backend();
+            node.serve(120, (6..40).chain([first]));
+            assert_eq!(node.backend(), first, "other backends have come and gone");
+            assert!(elements().iter().any(|element| element.starts_with("10.43.0.9 timeout")));
+            assert!(firewall::run_nft(&["list", "ruleset"], "").expect("the rules").contains("ip saddr timeout 2m"));
+            node.table = None;
+            node.serve(120, (7..60).chain([first]));
+            assert_eq!(node.backend(), first, "the agent has restarted");
+            node.serve(120, 7..10);
+            let second = node.backend();
+            node.serve(120, (7..10).chain([first]));
+            assert_eq!(node.backend(), second, "the first backend is back");
+            let has_moved = (0..50).any(|_| {
+                node.forget_clients();
+                node.backend() != second
+            });
+            assert!(has_moved);
+        });
+    }
+
+    #[test]
+    fn with_the_default_timeout_a_new_client_gets_the_backend_of_earlier_releases() {
+        in_own_network(|place| {
+            let mut node = StickyNode::new(place);
+            node.serve(0, 2..30);
+            let first = node.backend();
+            node.serve(0, 2..31);
+            assert_eq!(node.backend(), first);
+            node.forget_clients();
+            let by_address = node.backend();
+            for (frontend, target) in &node.routing.frontends().targets {
+                let (own, hash) = (choosing_chain(frontend, target), Group::of(frontend, target).chain(29));
+                firewall::nft(&format!("insert rule ip {} {own} goto {hash}\n", node.place.table())).expect("a rule");
+            }
+            assert_eq!(node.backend(), by_address);
         });
     }
 
@@ -478,14 +613,14 @@ mod tests {
                 let mut rng = fastrand::Rng::with_seed(seed);
                 let delta = routing.change(random_changes(&mut rng), Some(random_machine(&mut rng)));
                 let (table, commands) = Table::after(old, &place, routing.frontends(), &delta);
-                firewall::nft(&commands).expect(&commands);
+                table.load(&commands).expect(&commands);
                 let changed = elements();
-                changes += usize::from(!commands.contains("delete table"));
+                changes += usize::from(!table.is_replaced);
                 let nothing = Delta::default();
                 assert_eq!(Table::after(Some(table), &place, routing.frontends(), &nothing).1, "");
                 let (fresh, commands) = Table::after(None, &place, routing.frontends(), &nothing);
-                firewall::nft(&commands).expect(&commands);
-                if fresh.is_new {
+                fresh.load(&commands).expect(&commands);
+                if fresh.is_new() {
                     firewall::nft(&failover(&place)).expect("the rules for a dead backend");
                 }
                 assert_eq!(changed, elements(), "seed {seed}");

@@ -24,10 +24,26 @@ pub(super) struct NodeLocation {
 pub(super) struct Target {
     /// Sorted. Without any, a new connection waits in the agent's queue.
     pub backends: Vec<SocketAddrV4>,
-    /// Whether the client's address chooses the backend, instead of chance.
-    pub is_sticky: bool,
+    /// `None`: chance chooses the backend of each connection.
+    pub affinity: Option<Affinity>,
     /// The ranges of the clients that may connect, sorted and without overlaps. `None`: all clients may connect.
     pub clients: Option<Arc<[Cidr]>>,
+}
+
+/// A client keeps its backend.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(super) struct Affinity {
+    /// The Service's key.
+    pub service: Arc<str>,
+    /// `None`: the timeout is the default one, and the address of a new client chooses its backend, instead of chance.
+    pub timeout_s: Option<u32>,
+}
+
+impl Affinity {
+    pub fn of(service: &ServiceRoute) -> Option<Affinity> {
+        let timeout_s = Some(service.sticky_seconds).filter(|seconds| *seconds > 0);
+        service.is_sticky.then(|| Affinity { service: service.key.as_str().into(), timeout_s })
+    }
 }
 
 impl Target {

@@ -89,7 +89,8 @@ pub fn random_changes(rng: &mut fastrand::Rng) -> ServiceChanges {
         let port = [80, 30_001][rng.usize(..2)];
         let mut route = service(&format!("{key} {port} {}", wishes.join(" ")), rng.u8(1..9));
         route.ports[0].protocol = ["TCP", "UDP"][rng.usize(..2)].to_owned();
-        route.is_sticky = rng.u8(..8) == 0;
+        route.is_sticky = rng.u8(..3) == 0;
+        route.sticky_seconds = 60 * rng.u32(..3);
         let count = if rng.u8(..6) == 0 { rng.u8(15..70) } else { rng.u8(..4) };
         route.endpoints = (0..count).map(|last| endpoint(&format!("10.42.{}.{last}", rng.u8(..2)), "a")).collect();
         if let Some(ranges) = ["", "9.0.0.0/8", "9.0.0.0/8 9.1.0.0/16 8.8.8.8/32", "1.1.1.1/0"].get(rng.usize(..8)) {
