@@ -6,6 +6,7 @@
 //! | module | what it decides |
 //! |---|---|
 //! | [`exposure`] | which Service has asked first for a port of the nodes or at an external IP |
+//! | [`service_ranges`] | which ServiceCIDRs give addresses to Services |
 //! | [`quota`], [`limits`] | whether a namespace admits a new object |
 //! | [`sidecar`] | the helpers of a pod |
 //! | [`release_judge`] | whether a new version works, and how many pods may get it at a time |
@@ -30,6 +31,7 @@ pub mod pods;
 pub mod policies;
 pub mod quota;
 pub mod release_judge;
+pub mod service_ranges;
 pub mod sidecar;
 pub mod sleep;
 mod sums;

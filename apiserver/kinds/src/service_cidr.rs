@@ -1,5 +1,19 @@
 //! The strategy of ServiceCIDRs.
 
-use crate::KindFacts;
+use minipod_api_types::dormant;
 
-pub const FACTS: KindFacts = KindFacts { status_metadata: &[], ..KindFacts::DEFAULT };
+use crate::{KindFacts, ObjectDraft, WriteContext, strategy::Strategy};
+
+pub struct ServiceCidrStrategy;
+
+impl Strategy for ServiceCidrStrategy {
+    type Resource = ObjectDraft;
+    const FACTS: KindFacts = KindFacts { status_metadata: &[], ..KindFacts::DEFAULT };
+
+    /// Earlier releases stored ServiceCIDRs without effect, and the machines' network may use such a range.
+    fn prepare_write(&self, _: Option<&ObjectDraft>, new: &mut ObjectDraft, context: &WriteContext) {
+        if context.client.is_some() {
+            dormant::enforce(new.meta_mut());
+        }
+    }
+}

@@ -94,6 +94,7 @@ use crate::{
         moving_addresses::AddressController,
         namespaces::NamespaceController,
         roles::RoleController,
+        service_ranges::ServiceRangeController,
         taints::TaintController,
         volumes::{AttachmentController, EphemeralClaimController, VolumeBindingController},
     },
@@ -295,6 +296,7 @@ impl Parts {
         self.start_controller(CredentialController::new(chain(), pki()), shutdown);
         self.start_controller(BudgetController { registry: registry(), scopes: Mutex::default() }, shutdown);
         self.start_controller(NamespaceController { chain: chain() }, shutdown);
+        self.start_controller(ServiceRangeController { registry: registry() }, shutdown);
         self.start_controller(TaintController { chain: chain() }, shutdown);
         self.start_controller(VolumeBindingController::new(chain()), shutdown);
         self.start_controller(AttachmentController::new(chain()), shutdown);

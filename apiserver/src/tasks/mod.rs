@@ -14,6 +14,7 @@
 //! | [`claim_directories`] | marks volume claims as `Lost` while their node is gone or lacks their directory |
 //! | [`taints`] | deletes the pods that do not tolerate a `NoExecute` taint of their node |
 //! | [`moving_addresses`] | assigns pool addresses to LoadBalancers, and lists the moving addresses for the nodes |
+//! | [`service_ranges`] | writes the status of further ServiceCIDRs, and removes deleted ones |
 //! | [`roles`] | writes the default roles, and follows the changes of all roles |
 //! | [`api_endpoints`] | lists the API servers as the endpoints of the Service `kubernetes`, and labels their nodes |
 //!
@@ -66,6 +67,7 @@ pub mod refused_nodes;
 pub(crate) mod retry;
 pub mod roles;
 pub mod routes;
+pub mod service_ranges;
 pub mod settings;
 pub mod site_certificates;
 pub mod snapshots;

@@ -20,6 +20,8 @@ pub const ENFORCED: &str = "minipod.dev/enforced";
 pub const QUOTA_SCOPE_MARK: &str = "minipod.dev/enforced-scope";
 /// The annotation that gives a quota's counts of custom resources their effect.
 pub const CUSTOM_COUNTS_MARK: &str = "minipod.dev/counts-custom-resources";
+/// The name of the ServiceCIDR that shows the cluster's `--service-cidr`. It needs no mark.
+pub const DEFAULT_SERVICE_CIDR: &str = "kubernetes";
 /// The type of the Secrets that get the token of a service account.
 pub const TOKEN_SECRET: &str = "kubernetes.io/service-account-token";
 /// This finalizer stands for the objects in a namespace. A deletion waits for them with or without it.
@@ -72,6 +74,9 @@ impl Dormancy {
             }
             Kind::HorizontalPodAutoscaler if has_later_features(&HorizontalPodAutoscaler::of(object).spec) => {
                 ("ignores its custom workload, metrics or tolerance", "It may then lower the replicas")
+            }
+            Kind::ServiceCIDR if meta.name != DEFAULT_SERVICE_CIDR => {
+                ("gives no addresses to Services", "Check first that no machine has an address in its range")
             }
             Kind::StorageClass if StorageClass::of(object).displaces_built_in(meta) => {
                 ("does not replace the built-in class", "")
@@ -204,6 +209,7 @@ mod tests {
             (Kind::ResourceQuota, "spec: {hard: {count/jobs.batch: '1'}}", CUSTOM_COUNTS_MARK, ""),
             (Kind::ValidatingAdmissionPolicyBinding, "spec: {}", ENFORCED, "has no effect"),
             (Kind::PersistentVolume, deleted, ENFORCED, "has no effect"),
+            (Kind::ServiceCIDR, "spec: {cidrs: [192.0.2.0/24]}", ENFORCED, "gives no addresses"),
             (Kind::StorageClass, "provisioner: a", ENFORCED, ""),
         ] {
             let json = manifest::parse_value(&format!("{{kind: {kind}, metadata: {{name: a}}, {fields}}}"));

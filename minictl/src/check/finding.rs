@@ -5,6 +5,7 @@ use minipod_proto::Kind;
 /// The kinds that the rules read beside pods and nodes, each with the invariants that need it.
 pub const LISTED_KINDS: &[(Kind, &[Invariant])] = &[
     (Kind::Service, &[Invariant::Network]),
+    (Kind::ServiceCIDR, &[]),
     (Kind::Namespace, &[]),
     (Kind::Secret, &[]),
     (Kind::CertificateSigningRequest, &[]),
@@ -12,6 +13,8 @@ pub const LISTED_KINDS: &[(Kind, &[Invariant])] = &[
     (Kind::Ingress, &[]),
     (Kind::IngressClass, &[]),
     (Kind::ResourceQuota, &[]),
+    (Kind::Role, &[]),
+    (Kind::ClusterRole, &[]),
     (Kind::ValidatingAdmissionPolicy, &[]),
     (Kind::ValidatingAdmissionPolicyBinding, &[]),
     (Kind::PersistentVolumeClaim, &[Invariant::Volumes]),

@@ -25,7 +25,7 @@ use minipod_apiserver_ingress::{
 use minipod_apiserver_write::chain::WriteChain;
 use minipod_clock::Timers;
 use minipod_controllers::{address_pool, network::service_of};
-use minipod_decisions::exposure;
+use minipod_decisions::{exposure, service_ranges::further_ranges};
 use minipod_proto::{Kind, v1::Time};
 use minipod_routing::{HOSTS, NAMESPACE, PORTS, SETTINGS, gateway_api::Source, pool};
 use tokio::sync::watch;
@@ -199,6 +199,7 @@ impl GatewayState {
                     self.stale.hosts |= awaits_port;
                 }
             }
+            Kind::ServiceCIDR => self.load_nodes(chain),
             Kind::Namespace => {
                 // `kube-system` has the switch of the built-in LoadBalancer.
                 self.stale.settings |= entry.key == NAMESPACE;
@@ -234,9 +235,10 @@ impl GatewayState {
         let cluster = chain.registry.settings.get();
         let choice = self.settings.nodes.clone();
         self.nodes = if self.is_active { Nodes::load(&chain.registry.cache, choice) } else { Nodes::default() };
-        let ranges = [cluster.pods.to_string(), cluster.services.to_string()];
+        let ranges = [cluster.pods.addresses(), cluster.services.addresses()];
+        let further = further_ranges(&*chain.registry.cache, cluster.pods.addresses());
         self.network = Network {
-            ranges: ranges.iter().filter_map(|range| range.parse().ok()).collect(),
+            ranges: ranges.into_iter().chain(further.iter().map(|range| range.network)).collect(),
             nodes: self.nodes.addresses(),
             allows_outside: self.settings.allows_outside_backends,
             host_network_namespaces: self.settings.host_network_namespaces.clone(),

@@ -10,14 +10,20 @@ use minipod_api_types::{
 use minipod_apiserver_http::notes;
 use minipod_apiserver_kinds::ObjectDraft;
 use minipod_apiserver_storage::{error::ApiError, keys};
-use minipod_decisions::exposure::{ADDED_AT, Exposure};
+use minipod_decisions::{
+    exposure::{ADDED_AT, Exposure},
+    service_ranges::further_ranges,
+};
 use minipod_proto::{Kind, problem::Problem, v1::ObjectMeta};
 use serde_json::Value as Json;
 
 use super::exposure;
-use crate::registry::{
-    Registry,
-    addresses::{API_SERVICE, AddressChange, NODE_PORTS, addresses_of, addresses_of_stored},
+use crate::{
+    registry::{
+        Registry,
+        addresses::{API_SERVICE, AddressChange, NODE_PORTS, addresses_of, addresses_of_stored},
+    },
+    settings::Settings,
 };
 
 /// Number of candidate addresses that are checked with one read of the store.
@@ -95,18 +101,69 @@ async fn cluster_ip(
     spec: &ServiceSpec,
     own: &BTreeSet<String>,
 ) -> Result<String, ApiError> {
-    let services = registry.settings.known().await?.services;
-    let format_ip = |number: u32| Ipv4Addr::from_bits(number).to_string();
+    let settings = registry.settings.known().await?;
     Ok(match spec.cluster_ip.as_str() {
         _ if spec.r#type == ServiceType::ExternalName => String::new(),
         requested if spec.is_headless() || own.contains(requested) => requested.to_owned(),
-        _ if key == API_SERVICE => services.api_address().to_string(),
-        "" => format_ip(choose_free(registry, "--service-cidr", services.others(), format_ip, |_| false).await?),
-        requested => {
-            let number = requested.parse::<Ipv4Addr>().ok().map(Ipv4Addr::to_bits);
-            format_ip(check_free(registry, "spec.clusterIP", requested, number, services.others(), format_ip).await?)
-        }
+        _ if key == API_SERVICE => settings.services.api_address().to_string(),
+        "" => format_ip(choose_cluster_ip(registry, settings).await?),
+        requested => format_ip(check_cluster_ip(registry, settings, requested).await?),
     })
+}
+
+fn format_ip(number: u32) -> String {
+    Ipv4Addr::from_bits(number).to_string()
+}
+
+/// The addresses that ServiceCIDRs add to those of `--service-cidr`.
+struct FurtherAddresses {
+    ranges: Vec<Range<u32>>,
+    /// No Service gets these, also within the ranges.
+    withheld: BTreeSet<Ipv4Addr>,
+}
+
+impl FurtherAddresses {
+    /// Waits for the cache, because one `apply` may create a ServiceCIDR and its Services.
+    async fn read(registry: &Registry, settings: Settings) -> Result<FurtherAddresses, ApiError> {
+        registry.catch_up().await?;
+        let all = further_ranges(&*registry.cache, settings.pods.addresses());
+        let networks = all.into_iter().filter(|range| !range.is_terminating).map(|range| range.network);
+        let ranges = networks.map(|it| it.network().to_bits() + 1..it.broadcast().to_bits()).collect();
+        let mut withheld = exposure::outer_addresses(registry);
+        withheld.insert(settings.services.api_address());
+        Ok(FurtherAddresses { ranges, withheld })
+    }
+}
+
+/// Takes an address of a further range only if `--service-cidr` has none.
+async fn choose_cluster_ip(registry: &Registry, settings: Settings) -> Result<u32, ApiError> {
+    if let Some(free) = choose_free(registry, settings.services.others(), format_ip, |_| false).await? {
+        return Ok(free);
+    }
+    let FurtherAddresses { ranges, withheld } = FurtherAddresses::read(registry, settings).await?;
+    for range in ranges {
+        let is_withheld = |number: u32| withheld.contains(&Ipv4Addr::from_bits(number));
+        if let Some(free) = choose_free(registry, range, format_ip, is_withheld).await? {
+            return Ok(free);
+        }
+    }
+    Err(ApiError::Precondition("--service-cidr has nothing free: delete a Service, or create a ServiceCIDR".to_owned()))
+}
+
+async fn check_cluster_ip(registry: &Registry, settings: Settings, requested: &str) -> Result<u32, ApiError> {
+    let field = "spec.clusterIP";
+    let address = requested.parse::<Ipv4Addr>().ok();
+    let mut ranges = Vec::from([settings.services.others()]);
+    if let Some(ip) = address.filter(|ip| !settings.services.contains(*ip)) {
+        let further = FurtherAddresses::read(registry, settings).await?;
+        ranges.extend(further.ranges);
+        if further.withheld.contains(&ip) && ranges.iter().any(|range| range.contains(&ip.to_bits())) {
+            let why = "provided IP is in use outside of the Services: a node, an API server, the pool or an external \
+                       IP has it: want another one, or none";
+            return Err(ApiError::invalid([Problem::invalid(field, requested, why)]));
+        }
+    }
+    check_free(registry, field, requested, address.map(Ipv4Addr::to_bits), &ranges, format_ip).await
 }
 
 /// Checks or chooses the node ports and the health port.
@@ -162,7 +219,7 @@ async fn check_health_port(registry: &Registry, spec: &ServiceSpec, own: &BTreeS
 async fn check_node_port(registry: &Registry, field: &str, port: i64, own: &BTreeSet<String>) -> Result<(), ApiError> {
     let requested = port.to_string();
     if !own.contains(&requested) {
-        check_free(registry, field, &requested, port.try_into().ok(), NODE_PORTS, |port| port.to_string()).await?;
+        check_free(registry, field, &requested, port.try_into().ok(), &[NODE_PORTS], |port| port.to_string()).await?;
     }
     Ok(())
 }
@@ -175,7 +232,9 @@ async fn choose_node_port(
 ) -> Result<i64, ApiError> {
     let is_taken =
         |port: u32| taken.contains(&port.to_string()) || exposure::is_exposed(registry, service, port.into());
-    let port = choose_free(registry, "the range of node ports", NODE_PORTS, |port| port.to_string(), is_taken).await?;
+    let Some(port) = choose_free(registry, NODE_PORTS, |port| port.to_string(), is_taken).await? else {
+        return Err(ApiError::Precondition("the range of node ports has nothing free: delete a Service".to_owned()));
+    };
     taken.insert(port.to_string());
     Ok(port.into())
 }
@@ -185,7 +244,7 @@ async fn check_free(
     field: &str,
     requested: &str,
     number: Option<u32>,
-    range: Range<u32>,
+    ranges: &[Range<u32>],
     format_address: fn(u32) -> String,
 ) -> Result<u32, ApiError> {
     // Programs look for Kubernetes' words, which differ for an IP and a port.
@@ -194,9 +253,11 @@ async fn check_free(
         Err(_) => ("IP", Json::from(requested)),
     };
     let wrong = |why: String| ApiError::invalid([Problem::invalid(field, &value, format!("provided {what} {why}"))]);
-    let Some(number) = number.filter(|number| range.contains(number)) else {
-        let first = format_address(range.start);
-        return Err(wrong(format!("is not in the valid range: want {first} to {}", format_address(range.end - 1))));
+    let Some(number) = number.filter(|number| ranges.iter().any(|range| range.contains(number))) else {
+        let shown =
+            |range: &Range<u32>| format!("{} to {}", format_address(range.start), format_address(range.end - 1));
+        let wanted: Vec<String> = ranges.iter().map(shown).collect();
+        return Err(wrong(format!("is not in the valid range: want {}", wanted.join(", or "))));
     };
     match registry.storage.get(keys::service_address(&format_address(number))).await?.0 {
         Some(holder) => {
@@ -211,11 +272,10 @@ async fn check_free(
 /// they stay free for Services that ask for a specific address.
 async fn choose_free(
     registry: &Registry,
-    range_name: &str,
     range: Range<u32>,
     format_address: fn(u32) -> String,
     is_taken: impl Fn(u32) -> bool,
-) -> Result<u32, ApiError> {
+) -> Result<Option<u32>, ApiError> {
     let end_of_reserved = range.start + ((range.end - range.start) / 32).min(256);
     let start = end_of_reserved + uuid::Uuid::new_v4().as_fields().0 % (range.end - end_of_reserved);
     let mut search_order = (start..range.end)
@@ -228,8 +288,8 @@ async fn choose_free(
         let keys = candidates.iter().map(|number| keys::service_address(&format_address(*number))).collect();
         let holders = registry.storage.get_many(keys).await?;
         if let Some((free, _)) = candidates.iter().zip(holders).find(|(_, holder)| holder.is_none()) {
-            return Ok(*free);
+            return Ok(Some(*free));
         }
     }
-    Err(ApiError::Precondition(format!("{range_name} has nothing free: delete a Service")))
+    Ok(None)
 }

@@ -3,11 +3,15 @@
 
 use std::{
     collections::BTreeSet,
-    net::{IpAddr, SocketAddr},
+    net::{IpAddr, Ipv4Addr, SocketAddr},
 };
 
+use minipod_api_types::ClusterView;
 use minipod_apiserver_storage::error::ApiError;
-use minipod_decisions::exposure::{self, BALANCER_SWITCH, Exposure, Place, SWITCH_NAMESPACE};
+use minipod_decisions::{
+    exposure::{self, BALANCER_SWITCH, Exposure, Place, SWITCH_NAMESPACE},
+    service_ranges::further_ranges,
+};
 use minipod_proto::{Kind, v1::ObjectMeta};
 
 use crate::registry::{Registry, addresses::NODE_PORTS};
@@ -24,6 +28,7 @@ fn address_problems(registry: &Registry, old: &Exposure, new: &Exposure) -> Vec<
     }
     let settings = registry.settings.get();
     let servers = server_ports(registry);
+    let further = further_ranges(&*registry.cache, settings.pods.addresses());
     for ip in new.external_ips() {
         let place = Place::Address(ip);
         let range = match ip {
@@ -32,7 +37,11 @@ fn address_problems(registry: &Registry, old: &Exposure, new: &Exposure) -> Vec<
             IpAddr::V4(ip) if settings.services.contains(ip) => {
                 Some(format!("{}, the range of Services", settings.services))
             }
-            _ => None,
+            IpAddr::V4(ip) => further
+                .iter()
+                .find(|range| range.network.contains(&ip))
+                .map(|range| format!("{}, the range of the ServiceCIDR {}", range.network, range.name)),
+            IpAddr::V6(_) => None,
         };
         problems.extend(range.map(|range| format!("spec.externalIPs: found {ip}: want an address outside of {range}")));
         for port in new.ports.iter().filter(|port| port.protocol == "TCP") {
@@ -46,6 +55,24 @@ fn address_problems(registry: &Registry, old: &Exposure, new: &Exposure) -> Vec<
         }
     }
     problems
+}
+
+/// The addresses of the nodes, the API servers and the pool, and the external IPs. A further range of Services may
+/// contain them. As a cluster IP, such an address would no longer lead to its holder.
+pub(super) fn outer_addresses(registry: &Registry) -> BTreeSet<Ipv4Addr> {
+    let cache = &*registry.cache;
+    let mut all: Vec<IpAddr> = server_ports(registry).iter().map(SocketAddr::ip).collect();
+    for entry in cache.all(Kind::Node) {
+        let object = entry.object.peek();
+        let addresses = object.as_node().into_iter().flat_map(|node| &node.status().addresses);
+        all.extend(addresses.filter_map(|address| address.address.parse::<IpAddr>().ok()));
+    }
+    for service in cache.exposed_services() {
+        all.extend(Exposure::of(&service).external_ips());
+    }
+    let pool = exposure::pool(cache);
+    let of_pool = pool.addresses.into_iter().chain(pool.classes).chain(pool.gateway).chain(pool.api);
+    all.into_iter().filter_map(|ip| if let IpAddr::V4(ip) = ip { Some(ip) } else { None }).chain(of_pool).collect()
 }
 
 /// The ports of the API servers that advertise an address, and not a name.

@@ -79,7 +79,9 @@ fn may_replace_pods(before: &Chosen, new: ClusterCidr, in_use: &InUse) -> bool {
     // Servers that disagreed have given out parts of both ranges. The operator has chosen only the new one.
     let (base, bits) = new.network();
     let beats_default = !before.names(Setting::ClusterCidr) && !old.overlaps(base, bits) && fitting(new) > 0;
-    keeps_all || beats_default || fitting(new) > fitting(old)
+    // A further ServiceCIDR may have given addresses outside of the range of Services.
+    let takes_service = in_use.services.iter().any(|address| new.contains(*address) && !old.contains(*address));
+    (keeps_all && !takes_service) || beats_default || fitting(new) > fitting(old)
 }
 
 /// The range of Services for a cluster with the range `pods`. `None` if the present range overlaps `pods`, and must
@@ -204,6 +206,7 @@ mod tests {
             (DEFAULT_NODES, "| node-cidr-mask-size=25", ""),
             (DEFAULT_NODES, "| cluster-cidr=10.42.0.0/15", "cluster-cidr=10.42.0.0/15 service-cidr=172.30.0.0/16"),
             ("svc:10.43.7.7", "| cluster-cidr=10.42.0.0/15", ""),
+            ("svc:10.99.7.7", "| cluster-cidr=10.99.0.0/16", ""),
             // Servers that disagreed, in both orders.
             (ONE_OUTSIDE, "", "cluster-cidr=10.99.0.0/16"),
             (ONE_OUTSIDE, "| cluster-cidr=10.99.0.0/20", "cluster-cidr=10.99.0.0/20"),

@@ -2,7 +2,7 @@
 
 use std::{fmt, net::Ipv4Addr, ops::Range, str::FromStr};
 
-use minipod_proto::cidr;
+use minipod_proto::cidr::{self, Ipv4Net};
 
 /// Prefix length of a node's range, unless the command line sets another one. It is enough for 253 pods.
 pub const NODE_BITS: u32 = 24;
@@ -26,6 +26,10 @@ fn network(text: &str, max_bits: u32) -> Option<(u32, u32)> {
     let range = cidr::parse_v4(text).filter(|range| *range == range.trunc())?;
     let bits = u32::from(range.prefix_len());
     (8..=max_bits).contains(&bits).then_some((range.addr().to_bits(), bits))
+}
+
+fn to_network(base: u32, bits: u32) -> Ipv4Net {
+    u8::try_from(bits).ok().and_then(|bits| Ipv4Net::new(Ipv4Addr::from_bits(base), bits).ok()).unwrap_or_default()
 }
 
 impl Default for ClusterCidr {
@@ -67,6 +71,11 @@ impl ClusterCidr {
     /// The lowest address and the prefix length.
     pub fn network(self) -> (u32, u32) {
         (self.base, self.bits)
+    }
+
+    /// The addresses of all pods.
+    pub fn addresses(self) -> Ipv4Net {
+        to_network(self.base, self.bits)
     }
 
     /// The prefix length of a node's range.
@@ -139,6 +148,12 @@ impl ServiceRange {
     pub fn default_beside(pods: ClusterCidr) -> ServiceRange {
         let fallback = ServiceRange { base: Ipv4Addr::new(172, 30, 0, 0).to_bits(), bits: 16 };
         if ServiceRange::default().overlaps(pods) { fallback } else { ServiceRange::default() }
+    }
+
+    /// The whole network.
+    #[must_use]
+    pub fn addresses(self) -> Ipv4Net {
+        to_network(self.base, self.bits)
     }
 
     /// The address at which pods reach the API.

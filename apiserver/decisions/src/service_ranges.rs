@@ -1,0 +1,211 @@
+//! Decides which ServiceCIDRs give addresses to Services, and the status and the finalizer of each.
+//!
+//! The ServiceCIDR [`DEFAULT_SERVICE_CIDR`] only shows the cluster's setting. All others are *further ranges*.
+
+use std::net::Ipv4Addr;
+
+use minipod_api_types::{
+    Service, ServiceCIDR, TypedObject,
+    dormant::{self, DEFAULT_SERVICE_CIDR},
+};
+use minipod_proto::{
+    Kind,
+    cidr::{self, Ipv4Net},
+    v1::{Object, ObjectMeta, Time},
+};
+use serde_json::json;
+
+use crate::{ClusterView, Conditions, owner::StoredDocument};
+
+/// Keeps a deleted ServiceCIDR while a Service needs it.
+const PROTECTION: &str = "networking.k8s.io/service-cidr-finalizer";
+/// The addresses of this machine, loopback, link-local and multicast.
+const SPECIAL: [Ipv4Net; 4] = [
+    Ipv4Net::new_assert(Ipv4Addr::UNSPECIFIED, 8),
+    Ipv4Net::new_assert(Ipv4Addr::new(127, 0, 0, 0), 8),
+    Ipv4Net::new_assert(Ipv4Addr::new(169, 254, 0, 0), 16),
+    Ipv4Net::new_assert(Ipv4Addr::new(224, 0, 0, 0), 4),
+];
+
+/// The IPv4 range of a ServiceCIDR that has an effect.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct FurtherRange {
+    /// The name of the ServiceCIDR.
+    pub name: String,
+    /// Its prefix has 8 to 30 bits, as that of `--service-cidr`.
+    pub network: Ipv4Net,
+    /// A deleted range gives no new addresses.
+    pub is_terminating: bool,
+}
+
+/// The next write of a ServiceCIDR.
+#[derive(Debug, PartialEq)]
+pub enum RangeStep {
+    /// Stores this state.
+    Put(Object),
+    /// Removes the object, whose last finalizer has ended.
+    Remove(Object),
+}
+
+/// The further ranges in the order of their names. `pods` is the cluster's range of pods.
+#[must_use]
+pub fn further_ranges(view: &dyn ClusterView, pods: Ipv4Net) -> Vec<FurtherRange> {
+    let all = view.list_typed::<ServiceCIDR>("").into_iter().filter(|stored| is_further(stored.meta()));
+    let usable = all.filter_map(|stored| {
+        let is_terminating = stored.meta().deletion_timestamp.is_some();
+        Some(FurtherRange { name: stored.name().to_owned(), network: network_of(&stored, pods).ok()?, is_terminating })
+    });
+    usable.collect()
+}
+
+fn is_further(meta: &ObjectMeta) -> bool {
+    meta.name != DEFAULT_SERVICE_CIDR && dormant::is_enforced(meta)
+}
+
+/// The error says why Services get no address from the ServiceCIDR.
+fn network_of(stored: &TypedObject<ServiceCIDR>, pods: Ipv4Net) -> Result<Ipv4Net, String> {
+    let Some(network) = stored.spec.cidrs.iter().find_map(|text| cidr::parse_v4(text)).map(|it| it.trunc()) else {
+        return Err("spec.cidrs: want a range of IPv4, because this cluster has no IPv6".to_owned());
+    };
+    let overlaps = |other: &Ipv4Net| other.contains(&network) || network.contains(other);
+    let wanted = if !(8..=30).contains(&network.prefix_len()) {
+        "a prefix of 8 to 30 bits".to_owned()
+    } else if overlaps(&pods) {
+        format!("a range outside of {pods}, the range of pods")
+    } else if let Some(special) = SPECIAL.into_iter().find(overlaps) {
+        format!("a range outside of {special}, whose addresses have a special meaning")
+    } else {
+        return Ok(network);
+    };
+    Err(format!("spec.cidrs: found {network}: want {wanted}"))
+}
+
+/// The next write of the ServiceCIDR with this name, if it needs one. `pods` and `services` are the ranges of the
+/// cluster's settings.
+#[must_use]
+pub fn next_step(name: &str, view: &dyn ClusterView, pods: Ipv4Net, services: Ipv4Net, now: Time) -> Option<RangeStep> {
+    let typed = view.get_typed::<ServiceCIDR>(name).filter(|stored| is_further(stored.meta()))?;
+    let stored = StoredDocument::of(typed.object().clone())?;
+    let network = network_of(&typed, pods);
+    let mut finalizers = stored.meta().finalizers.clone();
+    let (status, reason, message) = if stored.is_terminating() {
+        let others = further_ranges(view, pods).into_iter().filter(|range| !range.is_terminating);
+        let lasting: Vec<Ipv4Net> = others.map(|range| range.network).chain([services]).collect();
+        let message = if let Some(key) = network.ok().and_then(|network| first_user(view, network, &lasting)) {
+            format!("service {key} has an address that no other range has: delete the Services of this range")
+        } else {
+            finalizers.retain(|finalizer| finalizer != PROTECTION);
+            "no Service needs this range".to_owned()
+        };
+        ("False", "Terminating", message)
+    } else {
+        if !finalizers.iter().any(|finalizer| finalizer == PROTECTION) {
+            finalizers.push(PROTECTION.to_owned());
+        }
+        match network {
+            Ok(_) => ("True", "InUse", "Services get their addresses from this range".to_owned()),
+            Err(why) => ("False", "Unusable", why),
+        }
+    };
+    let mut conditions = Conditions::of(stored.status_json(), now, None);
+    conditions.set("Ready", status, reason, &message);
+    let status = json!({"conditions": conditions.into_json()});
+    if finalizers.is_empty() {
+        return Some(RangeStep::Remove(Object::clone(&stored.object)));
+    }
+    if status == *stored.status_json() && finalizers == stored.meta().finalizers {
+        return None;
+    }
+    let mut next = stored.edited_copy(|json| json["status"] = status);
+    next.meta_mut()?.finalizers = finalizers;
+    Some(RangeStep::Put(next))
+}
+
+/// The key of a Service whose cluster IP is in `network`, and in none of the ranges that last.
+fn first_user(view: &dyn ClusterView, network: Ipv4Net, lasting: &[Ipv4Net]) -> Option<String> {
+    let needs_it = |ip: Ipv4Addr| network.contains(&ip) && !lasting.iter().any(|other| other.contains(&ip));
+    let user = view.list(Kind::Service, "").into_iter().find(|object| {
+        object.content::<Service>().is_some_and(|service| service.spec.cluster_ip.parse().is_ok_and(needs_it))
+    });
+    user.map(|service| service.key())
+}
+
+#[cfg(test)]
+mod tests {
+    use minipod_proto::manifest;
+
+    use super::*;
+    use crate::fake::Objects;
+
+    const MARK: &str = "annotations: {minipod.dev/enforced: 'true'}";
+    const DELETED: &str = "deletionTimestamp: '2026-01-01T00:00:00Z'";
+
+    fn put(view: &mut Objects, kind: Kind, meta: &str, spec: &str) {
+        let yaml = format!("{{kind: {kind}, metadata: {{{meta}}}, spec: {{{spec}}}}}");
+        let object = Object::from_json(kind, manifest::parse_value(&yaml).expect(&yaml)).expect("an object");
+        view.0.insert((kind, object.key()), object.into());
+    }
+
+    fn pods() -> Ipv4Net {
+        cidr::parse_v4("10.42.0.0/16").expect("a range")
+    }
+
+    /// Performs the step of a ServiceCIDR, and describes the result. The step must be the last one.
+    fn settle(view: &mut Objects, name: &str) -> String {
+        let services = cidr::parse_v4("10.43.0.0/16").expect("a range");
+        let next = match next_step(name, &*view, pods(), services, Time::default()) {
+            None => return "untouched".to_owned(),
+            Some(RangeStep::Remove(_)) => return "removed".to_owned(),
+            Some(RangeStep::Put(next)) => next,
+        };
+        view.0.insert((Kind::ServiceCIDR, name.to_owned()), next.clone().into());
+        assert_eq!(next_step(name, &*view, pods(), services, Time::default()), None);
+        let ready = &next.to_json()["status"]["conditions"][0];
+        let [status, message] = ["status", "message"].map(|field| ready[field].as_str().expect(field));
+        format!("{} {status} {message}", next.meta().finalizers.len())
+    }
+
+    #[test]
+    fn only_a_usable_range_that_a_client_has_written_gives_addresses() {
+        for (name, mark, cidrs, want) in [
+            ("a", MARK, "192.0.2.0/24", "1 True"),
+            ("a", MARK, "'2001:db8::/64', 10.43.0.0/24", "1 True"),
+            ("a", "", "192.0.2.0/24", "untouched"),
+            ("kubernetes", MARK, "192.0.2.0/24", "untouched"),
+            ("a", MARK, "'2001:db8::/64'", "1 False spec.cidrs: want a range of IPv4"),
+            ("a", MARK, "192.0.2.0/31", "want a prefix of 8 to 30 bits"),
+            ("a", MARK, "10.42.7.0/24", "the range of pods"),
+            ("a", MARK, "10.0.0.0/8", "the range of pods"),
+            ("a", MARK, "169.0.0.0/8", "outside of 169.254.0.0/16"),
+            ("a", MARK, "239.1.0.0/16", "outside of 224.0.0.0/4"),
+        ] {
+            let mut view = Objects::default();
+            put(&mut view, Kind::ServiceCIDR, &format!("name: {name}, {mark}"), &format!("cidrs: [{cidrs}]"));
+            let found = settle(&mut view, name);
+            assert!(found.contains(want), "{cidrs}: {found}");
+            assert_eq!(further_ranges(&view, pods()).len(), usize::from(want == "1 True"), "{cidrs}");
+        }
+    }
+
+    #[test]
+    fn a_deleted_range_stays_while_a_service_has_no_other_one() {
+        let own = format!("name: a, {MARK}, {DELETED}, finalizers: [{PROTECTION}");
+        // The deleted range, its further finalizers, the Service's address, and the metadata of 192.0.2.0/25.
+        for (range, finalizers, address, other, want) in [
+            ("192.0.2.0/24", "", "192.0.2.200", MARK, "1 False service n/s has an address"),
+            ("192.0.2.0/24", "", "192.0.2.7", MARK, "removed"),
+            ("192.0.2.0/24", "", "192.0.2.7", "", "1 False service n/s"),
+            ("192.0.2.0/24", "", "192.0.2.7", &format!("{MARK}, {DELETED}"), "1 False service n/s"),
+            ("192.0.2.0/24", "", "None", "", "removed"),
+            ("192.0.2.0/24", ", example.com/a", "10.43.0.7", "", "1 False no Service needs"),
+            ("10.43.0.0/24", "", "10.43.0.7", "", "removed"),
+        ] {
+            let mut view = Objects::default();
+            put(&mut view, Kind::ServiceCIDR, &format!("{own}{finalizers}]"), &format!("cidrs: [{range}]"));
+            put(&mut view, Kind::ServiceCIDR, &format!("name: b, {other}"), "cidrs: [192.0.2.0/25]");
+            put(&mut view, Kind::Service, "namespace: n, name: s", &format!("clusterIP: {address}"));
+            let found = settle(&mut view, "a");
+            assert!(found.starts_with(want), "{range} {address} {other}: {found}");
+        }
+    }
+}
