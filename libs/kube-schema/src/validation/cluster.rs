@@ -27,7 +27,7 @@ pub(super) fn api_service(object: &Field) {
         group.require("only v1 may have an empty group");
     }
     group.form(names::dns_subdomain);
-    version.require("want a version such as v1").form(forms::service_name);
+    version.require("want a version such as v1").form(forms::label_with_letter);
     spec.get("groupPriorityMinimum").between(1..=20_000);
     spec.get("versionPriority").between(1..=1_000);
     let skips_check = spec.get("insecureSkipTLSVerify");

@@ -8,7 +8,7 @@ use minipod_proto::{
 };
 
 /// A DNS label that begins with a letter (RFC 1035).
-pub(super) fn service_name(text: &str) -> Check {
+pub(super) fn label_with_letter(text: &str) -> Check {
     if text.starts_with(|first: char| first.is_ascii_lowercase()) && names::dns_label(text).is_ok() {
         return Ok(());
     }

@@ -58,7 +58,7 @@ fn backend(backend: &Field) {
         (None, None) => backend.invalid("resource or service backend is required"),
         (None, Some(resource)) => reference(&resource),
         (Some(service), None) => {
-            service.get("name").form(forms::service_name);
+            service.get("name").form(names::dns_label);
             match (service.given("port.name"), service.given("port.number")) {
                 (Some(_), Some(_)) => backend.invalid("cannot set both port name & port number"),
                 (None, None) => backend.with_reason(Reason::Required, "port name or number is required"),

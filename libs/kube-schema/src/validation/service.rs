@@ -18,7 +18,6 @@ const SOURCE_RANGES: usize = 4_096;
 const ONLY_FOR_BALANCERS: &str = "may only be used when `type` is 'LoadBalancer'";
 
 pub(super) fn service(old: &Json, object: &Field) {
-    object.get("metadata.name").form(forms::service_name);
     let spec = object.get("spec");
     let kind = spec.get("type");
     spec.get("selector").labels();
