@@ -1,8 +1,9 @@
 //! The objects that every cluster has, apart from cluster roles and from objects that follow the API servers' keys and
-//! addresses. An API server creates the missing ones at its start, and the Service `kubernetes` after each deletion.
+//! addresses. An API server creates the missing ones at its start, and the Services after each deletion.
 
+use minipod_api_types::dormant::DEFAULT_SERVICE_CIDR;
 use minipod_apiserver_kinds::BUILT_IN_CLASSES;
-use minipod_apiserver_write::settings::ServiceRange;
+use minipod_apiserver_write::{registry::addresses::API_SERVICE, settings::ServiceRange};
 use minipod_decisions::Conditions;
 use minipod_proto::{
     Kind, claims,
@@ -10,17 +11,19 @@ use minipod_proto::{
 };
 use serde_json::{Value as Json, json};
 
-/// The name of the ServiceCIDR that shows the range of Services.
-pub(super) const SERVICE_CIDR: &str = "kubernetes";
+/// The keys of the built-in Services.
+pub(super) const SERVICES: [&str; 2] = [API_SERVICE, "kube-system/kube-dns"];
 /// The address at which pods reach the DNS server of their node.
 const NAMESERVER: &str = "169.254.76.53";
 
 /// The built-in objects of a cluster with this range of Services.
 pub(super) fn objects(services: ServiceRange) -> Vec<Object> {
     let mut all = vec![
-        (Kind::Service, dns_service()),
         (Kind::StorageClass, storage_class()),
-        (Kind::ServiceCIDR, json!({"metadata": {"name": SERVICE_CIDR}, "spec": {"cidrs": [services.to_string()]}})),
+        (
+            Kind::ServiceCIDR,
+            json!({"metadata": {"name": DEFAULT_SERVICE_CIDR}, "spec": {"cidrs": [services.to_string()]}}),
+        ),
     ];
     for name in ["kube-system", "kube-public", "kube-node-lease"] {
         all.push((Kind::Namespace, json!({"metadata": {"name": name}})));
@@ -33,7 +36,7 @@ pub(super) fn objects(services: ServiceRange) -> Vec<Object> {
         ));
     }
     all.extend(gateway_ca_reader());
-    api_service().into_iter().chain(all.into_iter().filter_map(read)).collect()
+    self::services().chain(all.into_iter().filter_map(read)).collect()
 }
 
 fn read((kind, mut json): (Kind, Json)) -> Option<Object> {
@@ -55,11 +58,16 @@ fn gateway_ca_reader() -> [(Kind, Json); 2] {
     [(Kind::Role, json!({"metadata": metadata, "rules": [rule]})), (Kind::RoleBinding, binding)]
 }
 
-pub(super) fn api_service() -> Option<Object> {
+/// The Services with the keys [`SERVICES`].
+pub(super) fn services() -> impl Iterator<Item = Object> {
+    [api_service(), dns_service()].into_iter().filter_map(|json| read((Kind::Service, json)))
+}
+
+fn api_service() -> Json {
     let labels = json!({"component": "apiserver", "provider": "kubernetes"});
     let metadata = json!({"namespace": "default", "name": "kubernetes", "labels": labels});
     let ports = json!([{"name": "https", "port": 443, "targetPort": 6443}]);
-    read((Kind::Service, json!({"metadata": metadata, "spec": {"ports": ports}})))
+    json!({"metadata": metadata, "spec": {"ports": ports}})
 }
 
 /// Charts use this Service's name as their nameserver. Each node has its own DNS server, so the name leads straight to

@@ -1,13 +1,13 @@
 //! Prepares a cluster for the controllers, at each start of an API server and when the cluster's settings change.
 
-use std::{net::Ipv4Addr, sync::Arc};
+use std::{net::Ipv4Addr, sync::Arc, time::Duration};
 
 use futures_util::{
     StreamExt,
     future::join_all,
     stream::{self, BoxStream},
 };
-use minipod_api_types::Service;
+use minipod_api_types::{Service, dormant::DEFAULT_SERVICE_CIDR};
 use minipod_apiserver_cache::{entry::CachedObject, uid_digest};
 use minipod_apiserver_storage::{Guard, KeyWrite, error::ApiError, keys};
 use minipod_apiserver_write::{
@@ -25,6 +25,9 @@ use tokio::sync::SetOnce;
 use super::{Controller, ObjectChange, TaskOutcome, TaskQueue, built_in};
 use crate::tasks::retry::retry;
 
+/// An administrator who replaces the Service `kube-dns` deletes it first, and needs this time to create the other one.
+const TIME_TO_REPLACE: Duration = Duration::from_secs(10);
+
 /// Records the objects whose owners the garbage collector must ignore, and creates the [`built_in`] objects.
 pub(crate) struct SetupController {
     pub chain: Arc<WriteChain>,
@@ -38,15 +41,16 @@ pub(crate) struct SetupController {
 pub(crate) enum SetupTask {
     /// Runs only at the start and for new settings, so that an administrator can delete a built-in object.
     Everything,
-    /// Creates the Service `kubernetes` again after its deletion, because pods find the API by its name.
-    KubernetesService,
+    /// Creates the built-in Service with this key again after its deletion, because pods find the API and their
+    /// nameserver by these names.
+    Service(&'static str),
 }
 
 impl Controller for SetupController {
     type Key = SetupTask;
 
     const NAME: &'static str = "setup";
-    const WARNING: Option<&'static str> = Some("the deleted Service kubernetes is not back yet");
+    const WARNING: Option<&'static str> = Some("a deleted built-in Service is not back yet");
 
     fn follows(kind: Kind) -> bool {
         kind == Kind::Service
@@ -62,22 +66,30 @@ impl Controller for SetupController {
     }
 
     fn after_relist(&self, _: &mut Vec<Arc<CachedObject>>, queue: &mut TaskQueue<SetupTask>) {
-        queue.extend(self.is_done.initialized().then_some(SetupTask::KubernetesService));
+        queue.extend(built_in::SERVICES.map(SetupTask::Service).into_iter().filter(|_| self.is_done.initialized()));
     }
 
     fn on_change(&self, change: &ObjectChange, queue: &mut TaskQueue<SetupTask>) {
-        if change.after.is_none() && change.last.key == API_SERVICE {
-            queue.push(SetupTask::KubernetesService);
+        match built_in::SERVICES.into_iter().find(|key| change.after.is_none() && change.last.key == *key) {
+            Some(API_SERVICE) => queue.push(SetupTask::Service(API_SERVICE)),
+            Some(key) => queue.push_after(SetupTask::Service(key), TIME_TO_REPLACE),
+            None => {}
         }
     }
 
     async fn reconcile(&self, task: &SetupTask, _: Option<String>) -> Result<TaskOutcome, ApiError> {
-        if *task == SetupTask::Everything {
-            set_up(&self.chain, self.started).await;
-            // Only the first call sets the value.
-            let _ = self.is_done.set(());
-        } else if let Some(service) = built_in::api_service() {
-            create_unless_cached(&self.chain, service).await?;
+        match task {
+            SetupTask::Everything => {
+                set_up(&self.chain, self.started).await;
+                // Only the first call sets the value.
+                let _ = self.is_done.set(());
+            }
+            SetupTask::Service(key) => {
+                let service = built_in::services().find(|service| service.key() == *key);
+                if let Some(service) = service {
+                    create_unless_cached(&self.chain, service).await?;
+                }
+            }
         }
         Ok(TaskOutcome::DONE)
     }
@@ -123,7 +135,7 @@ async fn create_unless_cached(chain: &WriteChain, object: Object) -> Result<(), 
 
 /// Gives the ServiceCIDR its status, and the present range. The write chain would refuse a change of the range.
 async fn update_service_cidr(registry: &Registry, services: ServiceRange) -> Result<(), ApiError> {
-    let written = registry.modify_without_admission(Kind::ServiceCIDR, built_in::SERVICE_CIDR, |old| {
+    let written = registry.modify_without_admission(Kind::ServiceCIDR, DEFAULT_SERVICE_CIDR, |old| {
         let new = built_in::ready_service_cidr(old, services, registry.now());
         Ok(if new == *old { Verdict::Keep } else { Verdict::put(new) })
     });
@@ -172,7 +184,7 @@ mod tests {
     use crate::{controller_manager::QueueMetrics, test_chain::TestChain};
 
     #[tokio::test(flavor = "multi_thread")]
-    async fn a_relist_brings_back_only_the_service_kubernetes() {
+    async fn a_relist_and_a_deletion_bring_back_only_the_built_in_services() {
         let test = TestChain::start().await;
         let (chain, registry) = (&test.chain, &test.chain.registry);
         let controller = SetupController { chain: Arc::clone(chain), started: registry.now(), is_done: Arc::default() };
@@ -183,17 +195,34 @@ mod tests {
         controller.reconcile(&SetupTask::Everything, None).await.expect("the setup");
         assert!(controller.is_done.initialized());
 
-        let services = [API_SERVICE, "kube-system/kube-dns"];
-        for key in services {
-            let request = WriteRequest::by_server(Operation::Delete, Kind::Service);
-            chain.delete(&request, key, &Default::default()).await.expect("the setup has created it");
+        let [api, dns] = built_in::SERVICES.map(|key| (Kind::Service, key));
+        let objects = [api, dns, (Kind::ServiceCIDR, DEFAULT_SERVICE_CIDR)];
+        // Whether the controller misses the deletions, the time after them, and the objects that exist then.
+        for (is_missed, later, want) in [
+            (true, Duration::ZERO, [true, true, false]),
+            (false, TIME_TO_REPLACE, [true, true, false]),
+            (false, Duration::ZERO, [true, false, false]),
+        ] {
+            let mut queue = TaskQueue::new(QueueMetrics::default());
+            registry.catch_up().await.expect("the store answers");
+            for (kind, key) in objects {
+                let Some(last) = registry.cache.get(kind, key) else { continue };
+                let request = WriteRequest::by_server(Operation::Delete, kind);
+                chain.delete(&request, key, &Default::default()).await.expect("a deletion");
+                if is_missed {
+                    controller.after_relist(&mut Vec::new(), &mut queue);
+                } else {
+                    controller
+                        .on_change(&ObjectChange { kind, before: Some(&last), after: None, last: &last }, &mut queue);
+                }
+            }
+            let now = Instant::now() + later;
+            registry.catch_up().await.expect("the store answers");
+            while let Some((task, _)) = queue.start_next(now) {
+                controller.reconcile(&task, None).await.expect("a creation");
+            }
+            registry.catch_up().await.expect("the store answers");
+            assert_eq!(objects.map(|(kind, key)| registry.cache.has(kind, key)), want, "{is_missed} {later:?}");
         }
-        registry.catch_up().await.expect("the store answers");
-        controller.after_relist(&mut Vec::new(), &mut queue);
-        while let Some((task, _)) = queue.start_next(Instant::now()) {
-            controller.reconcile(&task, None).await.expect("a creation");
-        }
-        registry.catch_up().await.expect("the store answers");
-        assert_eq!(services.map(|key| registry.cache.has(Kind::Service, key)), [true, false]);
     }
 }

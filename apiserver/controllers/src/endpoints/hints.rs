@@ -1,4 +1,4 @@
-//! Gives the endpoints of a Service with a `trafficDistribution` their zones and their hints.
+//! Gives endpoints their zones, and those of a Service with a `trafficDistribution` their hints.
 
 use minipod_api_types::service_traffic::{self, ZONE};
 use minipod_api_types::{Endpoint, EndpointHints, ForNode, ForZone, TrafficDistribution};
@@ -10,14 +10,14 @@ use crate::ClusterView;
 /// An endpoint is for its own zone. With `PreferSameNode` it is also for its own node, so that a node without an
 /// endpoint stays in its zone.
 pub(super) fn add(mut endpoint: Endpoint, service: &StoredService, view: &dyn ClusterView) -> Endpoint {
+    let node = endpoint.node_name.as_ref().and_then(|name| view.get(Kind::Node, name));
+    endpoint.zone = node.and_then(|node| node.meta().labels.get(ZONE).filter(|zone| !zone.is_empty()).cloned());
     let distribution = &service.spec().traffic_distribution;
     if matches!(distribution, TrafficDistribution::Unset | TrafficDistribution::Unknown(_))
         || !service_traffic::has_traffic_mark(service.meta())
     {
         return endpoint;
     }
-    let node = endpoint.node_name.as_ref().and_then(|name| view.get(Kind::Node, name));
-    endpoint.zone = node.and_then(|node| node.meta().labels.get(ZONE).filter(|zone| !zone.is_empty()).cloned());
     let own_node = endpoint.node_name.as_ref().filter(|_| *distribution == TrafficDistribution::PreferSameNode);
     if endpoint.zone.is_some() || own_node.is_some() {
         let for_zones = endpoint.zone.iter().map(|name| ForZone { name: name.clone(), ..ForZone::default() }).collect();
@@ -47,7 +47,9 @@ mod tests {
             ("Service s", "{spec: {trafficDistribution: PreferClose}}", ["east", "east", ""]),
             ("Node n", "{metadata: {labels: {topology.kubernetes.io/zone: west}}}", ["west", "west", ""]),
             ("Service s", "{spec: {trafficDistribution: PreferSameZone}}", ["west", "west", ""]),
-            ("Service s", "{spec: {trafficDistribution: null}}", ["", "", ""]),
+            ("Service s", "{spec: {trafficDistribution: null}}", ["west", "", ""]),
+            ("Service s", "{metadata: {annotations: null}}", ["west", "", ""]),
+            ("Node n", "{metadata: {labels: {topology.kubernetes.io/zone: east}}}", ["east", "", ""]),
         ] {
             cluster.patch(object, patch);
             let found = ["zone", "hints/forZones/0/name", "hints/forNodes/0/name"]

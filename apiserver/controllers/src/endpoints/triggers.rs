@@ -46,9 +46,11 @@ pub(crate) fn after(
             }
             let [old_zone, new_zone] = [before, after].map(|node| node.and_then(|node| node.meta().labels.get(ZONE)));
             if old_zone != new_zone {
-                let services = view.list(Kind::Service, "");
-                let marked = services.iter().filter(|service| service_traffic::has_traffic_mark(service.meta()));
-                keys.extend(marked.map(|service| service.key()));
+                // A node that comes or goes seldom has endpoints, and only hints are worth that work.
+                let is_relabeled = before.is_some() && after.is_some();
+                let mut services = view.list(Kind::Service, "");
+                services.retain(|service| is_relabeled || service_traffic::has_traffic_mark(service.meta()));
+                keys.extend(services.iter().map(|service| service.key()));
             }
         }
         _ => {}
