@@ -213,3 +213,34 @@ pub(super) fn param_ref(binding: &Json) -> String {
         Some(ParamRef { namespace, name, .. }) => format!("{namespace}/{name}"),
     }
 }
+
+/// The owner that controls an object: `statefulset.apps/db`.
+pub(super) fn controller(object: &Json) -> String {
+    let owner = elements(&object["metadata"]["ownerReferences"]).find(|owner| owner["controller"] == true);
+    let Some(owner) = owner else { return or_none("") };
+    let [version, kind, name] = ["apiVersion", "kind", "name"].map(|field| owner[field].as_str().unwrap_or_default());
+    let group = version.split_once('/').map(|(group, _)| format!(".{group}")).unwrap_or_default();
+    format!("{}{group}/{name}", kind.to_lowercase())
+}
+
+/// The workload of an autoscaler: `Deployment/shop`.
+pub(super) fn scale_target(scaler: &Json) -> String {
+    let target = &scaler["spec"]["scaleTargetRef"];
+    jsonpath::join(&[&target["kind"], &target["name"]], "/")
+}
+
+/// The Service behind an APIService: `keda/metrics`.
+pub(super) fn api_backend(api: &Json) -> String {
+    let service = &api["spec"]["service"];
+    if service.is_null() { "Local".to_owned() } else { jsonpath::join(&[&service["namespace"], &service["name"]], "/") }
+}
+
+/// Whether an APIService answers, and why not: `False (MissingEndpoints)`.
+pub(super) fn availability(api: &Json) -> String {
+    let condition = elements(&api["status"]["conditions"]).find(|condition| condition["type"] == "Available");
+    let field = |name: &str| condition.and_then(|condition| condition[name].as_str()).filter(|text| !text.is_empty());
+    match (field("status").unwrap_or("Unknown"), field("reason")) {
+        (status, Some(reason)) if status != "True" => format!("{status} ({reason})"),
+        (status, _) => status.to_owned(),
+    }
+}

@@ -145,7 +145,7 @@ fn columns(kind: Kind) -> (&'static [Column], &'static [Column]) {
             TEMPLATE,
         ),
         Kind::ControllerRevision => {
-            (&[("CONTROLLER", Any(".metadata.ownerReferences[*].name")), ("REVISION", Count(".revision")), AGE], &[])
+            (&[("CONTROLLER", With(cells::controller)), ("REVISION", Count(".revision")), AGE], &[])
         }
         Kind::Job => (&[("STATUS", With(cells::job_status)), ("COMPLETIONS", With(cells::completions)), AGE], TEMPLATE),
         Kind::CronJob => (
@@ -159,14 +159,9 @@ fn columns(kind: Kind) -> (&'static [Column], &'static [Column]) {
             ],
             &[CONTAINERS, IMAGES],
         ),
-        Kind::APIService => (
-            &[
-                ("SERVICE", Any(".spec.service.name")),
-                ("AVAILABLE", Any(".status.conditions[?(@.type==\"Available\")].status")),
-                AGE,
-            ],
-            &[],
-        ),
+        Kind::APIService => {
+            (&[("SERVICE", With(cells::api_backend)), ("AVAILABLE", With(cells::availability)), AGE], &[])
+        }
         Kind::CertificateSigningRequest => (
             &[
                 AGE,
@@ -178,7 +173,7 @@ fn columns(kind: Kind) -> (&'static [Column], &'static [Column]) {
         ),
         Kind::HorizontalPodAutoscaler => (
             &[
-                ("REFERENCE", Text(".spec.scaleTargetRef.name")),
+                ("REFERENCE", With(cells::scale_target)),
                 ("TARGETS", With(cells::targets)),
                 ("MINPODS", Count(".spec.minReplicas")),
                 ("MAXPODS", Count(".spec.maxReplicas")),

@@ -33,7 +33,24 @@ fn cells_are_those_of_kubectl() {
     let time = "1970-01-01T00:00:10Z";
     let care = json!({"uid": "u", "caredAt": time, "verifiedAt": time, "usedBytes": 2048, "damage": {"a": "b"}});
     let cared = |uid: &str| json!({"metadata": {"uid": uid, "annotations": {"minipod.dev/care": care.to_string()}}});
+    let available =
+        |status: &str| json!({"status": {"conditions": [{"type": "Available", "status": status, "reason": "Why"}]}});
+    let target = json!({"spec": {"scaleTargetRef": {"kind": "Deployment", "name": "shop"}}});
+    let owners =
+        json!([{"name": "a"}, {"apiVersion": "apps/v1", "kind": "StatefulSet", "name": "db", "controller": true}]);
     for (kind, mut json, title, expected) in [
+        (Kind::APIService, available("True"), "AVAILABLE", "True"),
+        (Kind::APIService, available("False"), "AVAILABLE", "False (Why)"),
+        (Kind::APIService, json!({}), "AVAILABLE", "Unknown"),
+        (Kind::APIService, json!({}), "SERVICE", "Local"),
+        (Kind::APIService, json!({"spec": {"service": {"namespace": "a", "name": "b"}}}), "SERVICE", "a/b"),
+        (Kind::HorizontalPodAutoscaler, target, "REFERENCE", "Deployment/shop"),
+        (
+            Kind::ControllerRevision,
+            json!({"metadata": {"ownerReferences": owners}}),
+            "CONTROLLER",
+            "statefulset.apps/db",
+        ),
         (Kind::BackupDestination, cared("u"), "USED", "2.0KiB"),
         (Kind::BackupDestination, cared("u"), "LAST CHECK", "50s (damage)"),
         (Kind::BackupDestination, cared("other"), "USED", "<none>"),
