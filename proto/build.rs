@@ -179,6 +179,8 @@ const BOXED: &[&str] = &[
     "PodSpec.affinity",
     "PodSpec.dnsConfig",
     "PodSpec.resources",
+    "PodSecurityContext.windowsOptions",
+    "SecurityContext.windowsOptions",
     "Volume.csi",
     "Volume.nfs",
     "Volume.ephemeral",

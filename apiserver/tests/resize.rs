@@ -4,7 +4,8 @@
 
 use crate::support::*;
 use minipod_proto::Resource as _;
-use minipod_proto::resize::{DEFERRED, IN_PROGRESS, INFEASIBLE, PENDING};
+use minipod_proto::features::POD_LEVEL_RESIZE;
+use minipod_proto::resize::{DEFERRED, IN_PROGRESS, PENDING};
 use minipod_proto::v1::{
     AgentHello, AgentMessage, BindBatchRequest, Pod, PodCondition, PodStatus, ResizeRequest, ResourceRequirements,
     UpdateRequest, agent_message, bind_batch_request::Item, bind_result::Code, resize_request,
@@ -106,6 +107,9 @@ async fn a_wish_is_granted_waits_or_is_never_possible() {
     let grown = resize(server, "a", "2").await;
     assert_eq!(resize_state(&grown), strings("", "2", "2"));
     assert_eq!(grown.meta().generation, a.meta().generation + 1);
+    for (kind, generation) in [("PodScheduled", a.meta().generation), (IN_PROGRESS, grown.meta().generation)] {
+        assert_eq!(grown.condition(kind).map(|condition| condition.observed_generation), Some(generation), "{kind}");
+    }
     assert!(!fits(server, "x1", "600m").await && fits(server, "x2", "500m").await);
 
     // When the resources shrink, the server must not free them until the node reports that it has reduced the
@@ -116,8 +120,8 @@ async fn a_wish_is_granted_waits_or_is_never_possible() {
     report_applied(server, "a", "1").await;
     assert!(fits(server, "x4", "1500m").await && !fits(server, "x5", "1600m").await);
 
-    // The first request must wait, and the second can never be granted. The ledger must keep the old value, whatever
-    // the agent reports.
+    // The first request must wait, and the second is refused. The ledger must keep the old value, whatever the agent
+    // reports.
     let waits = resize(server, "a", "3").await;
     assert_eq!(resize_state(&waits), strings(DEFERRED, "3", "1"));
     let condition = waits.condition(PENDING).expect("pending");
@@ -127,10 +131,49 @@ async fn a_wish_is_granted_waits_or_is_never_possible() {
     let object = server.objects().await.get(get("Pod", "default", "a")).await.expect("there").into_inner();
     assert_eq!(resize_state(&Pod::try_from(object).expect("a pod")), strings(DEFERRED, "3", "1"));
     assert!(fits(server, "x6", "1500m").await);
-    assert_eq!(resize_state(&resize(server, "a", "5").await), strings(INFEASIBLE, "5", "1"));
+    for dry_run in [true, false] {
+        let never =
+            server.objects().await.resize(ResizeRequest { dry_run, ..wish("a", "5") }).await.expect_err("large");
+        assert_eq!(never.code(), Grpc::PermissionDenied, "{never}");
+        assert!(never.message().contains("node didn't have enough allocatable resources: cpu"), "{never}");
+    }
     // Return to the allocated value.
     assert_eq!(resize_state(&resize(server, "a", "1").await), strings("", "1", "1"));
     assert!(fits(server, "x7", "1500m").await && !fits(server, "x8", "1600m").await);
+    pod_level_resources_are_granted_alike(server).await;
+}
+
+/// Continues with the pod `a`, which has 1 CPU on a node with 1.5 free CPUs.
+async fn pod_level_resources_are_granted_alike(server: &Server) {
+    let resize = async |cpu: &str| {
+        let mut request = wish("a", cpu);
+        request.resources = request.containers.remove(0).resources;
+        let pod = Pod::try_from(server.objects().await.resize(request).await?.into_inner()).expect("a pod");
+        let reason = pod.condition(PENDING).map(|condition| condition.reason.clone()).unwrap_or_default();
+        Ok::<_, tonic::Status>(format!("{reason} {}", pod.status().allocated_resources["cpu"]))
+    };
+    let report = async |cpu: &str| {
+        let mut objects = server.objects().await;
+        let object = objects.get(get("Pod", "default", "a")).await.expect("there").into_inner();
+        let mut pod = Pod::try_from(object).expect("a pod");
+        pod.status_mut().resources.get_or_insert_default().requests.insert("cpu".into(), cpu.into());
+        objects.update_status(UpdateRequest { object: Some(pod.into()), dry_run: false }).await.expect("stored");
+    };
+    let too_old = resize("2").await.expect_err("the agent lacks the feature");
+    assert!(too_old.message().contains(POD_LEVEL_RESIZE), "{too_old}");
+    let mut upgraded = node("n", "4", "1Gi", "110");
+    upgraded.status_mut().declared_features.push(POD_LEVEL_RESIZE.into());
+    register(server, upgraded).await;
+
+    assert_eq!(resize("3").await.expect("stored"), "Deferred 1");
+    assert!(fits(server, "y1", "1500m").await);
+    assert_eq!(resize("2").await.expect("stored"), " 2");
+    assert!(!fits(server, "y2", "600m").await);
+    report("2").await;
+    assert_eq!(resize("1200m").await.expect("stored"), " 1200m");
+    assert!(!fits(server, "y3", "600m").await, "the node has not reported the smaller amount");
+    report("1200m").await;
+    assert!(fits(server, "y4", "1300m").await && !fits(server, "y5", "1400m").await);
 }
 
 /// A request that was not granted must not use the node's resources, even if the container had no requests before.
@@ -138,22 +181,23 @@ async fn a_wish_is_granted_waits_or_is_never_possible() {
 async fn a_wish_of_a_container_without_requests_takes_no_room() {
     let cluster = Cluster::start().await;
     let server = &cluster.server;
-    register(server, node("n", "4", "1Gi", "110")).await;
+    register(server, node("n", "14", "1Gi", "110")).await;
+    assert_eq!(bind(server, &create_pod(server, pod("other", "10", "1Mi")).await, "n").await.0, Code::Bound);
     let mut two = pod("two", "1", "1Mi");
     let idle =
         minipod_proto::v1::Container { name: "idle".into(), resources: None, ..two.spec().containers[0].clone() };
     two.spec_mut().containers.push(idle);
     let two = create_pod(server, two).await;
     assert_eq!(bind(server, &two, "n").await.0, Code::Bound);
-    assert_eq!(resize_state(&resize(server, "two", "9").await), strings(INFEASIBLE, "9", "1"));
+    assert_eq!(resize_state(&resize(server, "two", "9").await), strings(DEFERRED, "9", "1"));
     let mut second = wish("two", "3");
     second.containers[0].name = "idle".into();
     let wished = server.objects().await.resize(second).await.expect("resized").into_inner();
-    assert_eq!(resize_state(&Pod::try_from(wished).expect("a pod")), strings(INFEASIBLE, "9", "1"));
+    assert_eq!(resize_state(&Pod::try_from(wished).expect("a pod")), strings(DEFERRED, "9", "1"));
     assert!(fits(server, "x1", "3").await);
     report_applied(server, "two", "1").await;
     assert!(fits(server, "x2", "3").await && !fits(server, "x3", "3100m").await);
-    // Replace the impossible request with one that can be granted.
+    // Replace the waiting request with one that fits.
     resize(server, "two", "1").await;
     assert!(!fits(server, "x4", "100m").await, "both containers have what they wished for");
 }
@@ -183,7 +227,9 @@ async fn a_wish_that_waits_is_granted_when_room_comes() {
         let mut objects = objects.clone();
         async move {
             let object = objects.get(get("Pod", "default", "low")).await.expect("there").into_inner();
-            let resize_state = resize_state(&Pod::try_from(object).expect("a pod"));
+            let pod = Pod::try_from(object).expect("a pod");
+            assert!(pod.condition_true(PENDING) || pod.condition_true(IN_PROGRESS), "the old CPU is still in force");
+            let resize_state = resize_state(&pod);
             if resize_state == strings("", "3", "3") { Ok(()) } else { Err(format!("{resize_state:?}")) }
         }
     })

@@ -337,6 +337,9 @@ async fn objects_are_changed_without_their_manifests() {
     assert_eq!(ok(&minictl(&fake, &["annotate", "pods", "--all", "note=x y"]).await), "pod/a annotated\n");
     assert_eq!(fake_pod(&fake, "a").await.meta().annotations["note"], "x y");
     assert_eq!(ok(&minictl(&fake, &["resize", "pod/a", "--cpu=500m"]).await), "pod/a resized\n");
+    assert_eq!(ok(&minictl(&fake, &["resize", "a", "--whole-pod", "--cpu=1:2"]).await), "pod/a resized\n");
+    let whole = fake_pod(&fake, "a").await.spec().resources.clone().expect("resources of the pod");
+    assert_eq!([&whole.requests["cpu"], &whole.limits["cpu"]], ["1", "2"]);
 
     let image = r#"{"spec":{"containers":[{"name":"log","image":"new"}]}}"#;
     assert_eq!(ok(&minictl(&fake, &["patch", "pod", "a", "-p", image]).await), "pod/a patched\n");
@@ -367,6 +370,7 @@ async fn objects_are_changed_without_their_manifests() {
     }
     let wrong = minictl(&fake, &["patch", "pod/a", "-p", "{spec: {container: []}}"]).await;
     assert!(wrong.code == Some(1) && wrong.stderr.contains("spec.container"), "{}", wrong.stderr);
+    assert!(wrong.stderr.contains("correct the patch"), "{}", wrong.stderr);
 
     let manifest = "{apiVersion: v1, kind: Pod, metadata: {name: a}, spec: {containers: [{name: main, image: y}]}}";
     let path = file(dir.path(), "a.yaml", manifest);

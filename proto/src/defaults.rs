@@ -12,7 +12,8 @@ use crate::{
     resources::{CPU, MEMORY, amount_text},
     v1::{
         Container, ContainerPort, DownwardApiVolumeFile, EnvVar, EphemeralContainer, Namespace, NamespaceStatus,
-        NodeStatus, Object, Pod, PodSpec, Probe, ResourceRequirements, Secret, Volume, object,
+        NodeStatus, Object, Pod, PodSpec, Probe, ResourceRequirements, Secret, Volume, WindowsSecurityContextOptions,
+        object,
     },
 };
 
@@ -79,7 +80,7 @@ fn apply_pod(pod: &mut Pod) {
     let spec = pod.spec_mut();
     spec.set_defaults();
     spec.enable_service_links.get_or_insert(true);
-    spec.security_context.get_or_insert_default();
+    drop_if_empty(&mut spec.security_context.get_or_insert_default().windows_options);
     // A manifest template leaves a reference without a name if the template's variable is empty. Kubernetes ignores
     // such references too.
     spec.image_pull_secrets.retain(|secret| !secret.name.is_empty());
@@ -97,6 +98,14 @@ fn apply_pod(pod: &mut Pod) {
         constraint.node_affinity_policy.set_if_unset("Honor");
         constraint.node_taints_policy.set_if_unset("Ignore");
     }
+}
+
+/// Drops options that ask for nothing. Earlier releases stored a pod without them, and its manifest must still match.
+fn drop_if_empty(options: &mut Option<Box<WindowsSecurityContextOptions>>) {
+    options.take_if(|options| {
+        let texts = [&options.gmsa_credential_spec_name, &options.gmsa_credential_spec, &options.run_as_user_name];
+        options.host_process != Some(true) && texts.iter().all(|text| text.is_empty())
+    });
 }
 
 /// Copies AppArmor profiles from annotations to the field appArmorProfile, unless the field is set. Validation reports
@@ -157,6 +166,7 @@ fn requests_from_limits(resources: &mut ResourceRequirements) {
 fn ephemeral(debug: &mut EphemeralContainer) {
     debug.image_pull_policy.set_if_unset(pull_policy(&debug.image));
     debug.set_defaults();
+    debug.security_context.iter_mut().for_each(|context| drop_if_empty(&mut context.windows_options));
     debug.env.iter_mut().for_each(variable);
     // kubectl sends `resources: {}`, which sets nothing.
     debug.resources.take_if(|resources| *resources == ResourceRequirements::default());
@@ -165,6 +175,7 @@ fn ephemeral(debug: &mut EphemeralContainer) {
 fn container(container: &mut Container, host_network: bool) {
     container.image_pull_policy.set_if_unset(pull_policy(&container.image));
     container.set_defaults();
+    container.security_context.iter_mut().for_each(|context| drop_if_empty(&mut context.windows_options));
     if let Some(resources) = &mut container.resources {
         requests_from_limits(resources);
     }

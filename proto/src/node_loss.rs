@@ -54,7 +54,7 @@ pub fn wish(pod: &Pod) -> Option<&str> {
 /// condition before [`record_claims`], because the claim's data may be unable to leave the node.
 pub fn admit(pod: &mut Pod, now: Time) {
     if wish(pod) == Some(MOVE) && claims::all_of_pod(pod).is_empty() {
-        pod.status_mut().set_condition(MOVABLE, "True", "", "", now);
+        pod.set_condition(MOVABLE, "True", "", "", now);
     }
 }
 
@@ -65,14 +65,14 @@ pub fn record_claims(pod: &mut Pod, are_shared: bool, now: Time) {
         pod.spec_mut().additions.get_or_insert_default().shared_claims = are_shared;
     }
     if are_shared && wish(pod) == Some(MOVE) {
-        pod.status_mut().set_condition(MOVABLE, "True", "", "", now);
+        pod.set_condition(MOVABLE, "True", "", "", now);
     }
 }
 
 /// Lets a pod whose claims fail over run with a lease. Its claims still keep it on a lost node, until their standby
 /// copies are promoted.
 pub fn require_lease(pod: &mut Pod, now: Time) {
-    pod.status_mut().set_condition(MOVABLE, "True", "", "", now);
+    pod.set_condition(MOVABLE, "True", "", "", now);
 }
 
 fn has_shared_claims(pod: &Pod) -> bool {

@@ -367,6 +367,17 @@ impl Pod {
         self.status.get_or_insert_default()
     }
 
+    /// As [`PodStatus::set_condition`], and records the pod's generation in the condition (KEP-5067). Returns whether
+    /// anything changed.
+    pub fn set_condition(&mut self, kind: &str, status: &str, reason: &str, message: &str, now: Time) -> bool {
+        let generation = self.meta().generation;
+        let mut changed = self.status_mut().set_condition(kind, status, reason, message, now);
+        if let Some(condition) = self.status_mut().conditions.iter_mut().find(|condition| condition.r#type == kind) {
+            changed |= std::mem::replace(&mut condition.observed_generation, generation) != generation;
+        }
+        changed
+    }
+
     /// The phase in the status.
     pub fn phase(&self) -> Phase {
         Phase::from(self.status().phase.as_str())

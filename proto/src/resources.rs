@@ -248,7 +248,15 @@ pub(crate) fn requests_by(
 
 /// The limits of a pod, combined like its requests. A container without a limit adds 0.
 pub fn pod_limits(spec: &PodSpec) -> Result<Resources, ResourceError> {
-    let mut all = aggregate(spec, Resources::default(), &container_limits)?;
+    limits_by(spec, &container_limits)
+}
+
+/// Like [`pod_limits`], but `resources_of` gives the limits of each container.
+pub(crate) fn limits_by(
+    spec: &PodSpec,
+    resources_of: &dyn Fn(&Container) -> Result<Resources, ResourceError>,
+) -> Result<Resources, ResourceError> {
+    let mut all = aggregate(spec, Resources::default(), resources_of)?;
     replace_by_pod_level(&mut all, limits_of(spec.resources.as_deref())?);
     let overhead = Resources::from_map(&spec.overhead)?;
     for (name, amount) in overhead.iter() {

@@ -45,7 +45,7 @@ fn is_nothing(value: &Node) -> bool {
 /// fields is set.
 fn is_unset(value: &Node) -> bool {
     match &value.tree {
-        // A switch that is off, such as `hostProcess: false`, asks for nothing.
+        // A switch that is off asks for nothing.
         Tree::Map(map) => map.iter().all(|(_, value)| is_unset(value) || value.tree == Tree::Bool(false)),
         _ => is_nothing(value),
     }
@@ -107,7 +107,6 @@ pub fn markdown() -> String {
     "| field | why not |\n|---|---|\n".to_owned() + &rows.collect::<String>()
 }
 
-const NO_WINDOWS: &str = "nodes run Linux";
 const NO_DEVICES: &str = "devices are not claimed; use an extended resource";
 const SERVER_SIDE: &str = "only the API server writes it; delete it from the manifest";
 const STATUS_ONLY: &str = "this part of the status is not kept; delete the status from the manifest";
@@ -137,8 +136,6 @@ const FOREIGN: &[(&str, &[&str], &str)] = &[
     ("PodSpec", &["resourceClaims"], NO_DEVICES),
     ("PodSpec", &["workloadRef", "schedulingGroup"], "there are no workload objects"),
     ("ResourceRequirements", &["claims"], NO_DEVICES),
-    ("SecurityContext", &["windowsOptions"], NO_WINDOWS),
-    ("PodSecurityContext", &["windowsOptions"], NO_WINDOWS),
     ("ObjectMeta", &["managedFields", "selfLink", "clusterName"], SERVER_SIDE),
     (
         "PodStatus",
@@ -146,6 +143,7 @@ const FOREIGN: &[(&str, &[&str], &str)] = &[
         STATUS_ONLY,
     ),
     ("ContainerStatus", &["allocatedResourcesStatus"], STATUS_ONLY),
+    ("VolumeMountStatus", &["volumeStatus"], STATUS_ONLY),
     ("NodeSpec", &["configSource", "externalID"], "nodes are configured on the machine"),
     ("NodeStatus", &["config", "runtimeHandlers", "features"], STATUS_ONLY),
     ("NodeSystemInfo", &["swap"], STATUS_ONLY),

@@ -92,7 +92,8 @@ fn the_whole_pod_goes_to_the_node_that_has_room_for_all_of_it() {
     planner.observe(seen(&next));
     assert_eq!(
         describe(planner.plan(1, 100)),
-        ["next: 0/2 nodes are available: node-a: memory short by 256Mi; node-b: memory short by 1Gi"]
+        ["next: 0/2 nodes are available: 2 Insufficient memory; node-a: memory short by 256Mi; \
+          node-b: memory short by 1Gi"]
     );
     planner.observe(Event::PodGone("uid-app".into()));
     assert_eq!(describe(planner.plan(2, 100)), ["next->node-b"]);
@@ -207,10 +208,8 @@ fn reports_say_a_thing_once_and_name_counts_in_large_clusters() {
     planner.observe(seen(&pod("big", "2", "2Gi")));
     assert_eq!(
         describe(planner.plan(0, 100)),
-        [
-            "big: 0/20 nodes are available: 17: too little cpu (cpu short by 1 at the best); 3: too little cpu and memory \
-          (cpu short by 1 at the best)"
-        ]
+        ["big: 0/20 nodes are available: 20 Insufficient cpu, 3 Insufficient memory; 17: too little cpu (cpu short \
+             by 1 at the best); 3: too little cpu and memory (cpu short by 1 at the best)"]
     );
     for now in [1, 5_000, 10_000, 20_000] {
         planner.observe(seen(&pod("big", "2", "2Gi")));
@@ -219,6 +218,20 @@ fn reports_say_a_thing_once_and_name_counts_in_large_clusters() {
     // The planner reports on the other pod of the class too.
     planner.observe(seen(&pod("big2", "2", "2Gi")));
     assert_eq!(describe(planner.plan(20_001, 100)).len(), 1);
+}
+
+#[test]
+fn a_changed_pod_is_told_the_same_reason_again() {
+    let mut planner = planner();
+    planner.observe(node("a", "1", "1Gi"));
+    let mut large = pod("large", "2", "1Mi");
+    planner.observe(seen(&large));
+    let first = describe(planner.plan(0, 100));
+    assert_eq!(first.len(), 1, "{first:?}");
+    large.meta_mut().generation += 1;
+    large.spec_mut().containers[0].resources.get_or_insert_default().requests.insert("memory".into(), "2Mi".into());
+    planner.observe(seen(&large));
+    assert_eq!(describe(planner.plan(1, 100)), first);
 }
 
 #[test]
@@ -260,7 +273,7 @@ fn what_did_not_arrive_is_told_again() {
     let mut planner = planner();
     planner.observe(node("a", "1", "4Gi"));
     planner.observe(seen(&pod("big", "2", "1Gi")));
-    let why = ["big: 0/1 nodes are available: a: cpu short by 1"];
+    let why = ["big: 0/1 nodes are available: 1 Insufficient cpu; a: cpu short by 1"];
     assert_eq!(describe(planner.plan(0, 100)), why);
     assert_eq!(describe(planner.plan(1, 100)), [""; 0]);
     planner.repeat_report("uid-big");
@@ -499,7 +512,8 @@ fn a_gang_goes_together_or_not_at_all() {
     assert_eq!(lines.len(), 3, "{lines:?}");
     assert_eq!(
         lines[0],
-        "g1: 2 of the 3 pods that group g needs can be placed; 0/1 nodes are available: a: cpu short by 1"
+        "g1: 2 of the 3 pods that group g needs can be placed; 0/1 nodes are available: 1 Insufficient cpu; \
+         a: cpu short by 1"
     );
     // The gang keeps no room, so a single pod takes it.
     planner.observe(seen(&pod("single", "2", "1Gi")));

@@ -56,14 +56,26 @@ async fn a_pod_grows_waits_for_room_and_grows_on() {
 
     let waits = resize("192Mi");
     assert_eq!(waits, "pod/web not resized yet (Deferred): node node-a has no room now: memory short by 64Mi\n");
-    let gone = cluster.minictl(&["delete", "pod", "other"]);
-    assert!(gone.status.success(), "{}", text(&gone.stderr));
-    wait::until("192Mi in force", || in_force("192Mi")).await;
-    let never = resize("1Gi");
-    assert!(never.starts_with("pod/web not resized yet (Infeasible): node node-a is too small"), "{never}");
     let seen = cluster.minictl(&["describe", "pod", "web"]);
     let page = text(&seen.stdout);
     assert!(page.contains("PodResizePending") && page.contains("Limits in force:"), "{page}");
+    let gone = cluster.minictl(&["delete", "pod", "other"]);
+    assert!(gone.status.success(), "{}", text(&gone.stderr));
+    wait::until("192Mi in force", || in_force("192Mi")).await;
+    let never = text(&cluster.minictl(&["resize", "web", "--memory", "1Gi"]).stderr);
+    assert!(never.contains("a pod on node node-a can have at most 256Mi of memory"), "{never}");
+
+    let whole = cluster.minictl(&["resize", "web", "--whole-pod", "--memory", "224Mi:224Mi"]);
+    assert_eq!(text(&whole.stdout), "pod/web resized\n", "{}", text(&whole.stderr));
+    wait::until("224Mi for the whole pod", || async {
+        let pod: Pod = cluster.client().get("default", "web").await.map_err(|error| error.to_string())?;
+        let status = pod.status();
+        let limits = status.resources.as_ref().map(|all| &all.limits);
+        let mut maps = [limits, Some(&status.allocated_resources)].into_iter();
+        let good = maps.all(|map| map.and_then(|map| map.get("memory")).is_some_and(|amount| amount == "224Mi"));
+        if good && pod.condition(resize::IN_PROGRESS).is_none() { Ok(()) } else { Err(format!("{status:#?}")) }
+    })
+    .await;
     let wrong = cluster.minictl(&["resize", "web", "-c", "nobody", "--cpu", "1"]);
     assert!(!wrong.status.success());
     assert!(text(&wrong.stderr).contains("want a container of the pod: app"), "{}", text(&wrong.stderr));

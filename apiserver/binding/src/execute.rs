@@ -558,6 +558,6 @@ fn bound(object: &Object, node: &str, now: minipod_proto::v1::Time) -> Option<Po
     pod.spec_mut().node_name = node.to_owned();
     // A nomination reserves resources for a pod that is not bound yet, so a bound pod needs none.
     pod.status_mut().nominated_node_name.clear();
-    pod.status_mut().set_condition("PodScheduled", "True", "", "", now);
+    pod.set_condition("PodScheduled", "True", "", "", now);
     Some(pod)
 }

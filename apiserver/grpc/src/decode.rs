@@ -70,12 +70,6 @@ pub fn resized(old: &Object, request: &ResizeRequest) -> Result<Object, ApiError
     ApiError::unless_valid(validate::resize_request(&pod, request))?;
     pod.meta_mut().uid.clone_from(&request.uid);
     pod.meta_mut().resource_version.clone_from(&request.resource_version);
-    let spec = pod.spec_mut();
-    for container in spec.init_containers.iter_mut().chain(&mut spec.containers) {
-        let change = request.containers.iter().find(|change| change.name == container.name);
-        if let Some(resources) = change.and_then(|change| change.resources.as_ref()) {
-            resize::merge(container, resources);
-        }
-    }
+    resize::merge_request(pod.spec_mut(), request);
     Ok(pod.into())
 }

@@ -59,11 +59,14 @@ impl SchedulingApi {
         // Most reports repeat the pod's previous report and need no write. The cache is recent enough to detect this.
         let cached = self.chain.registry.cache.get(Kind::Pod, &key);
         let known = cached.as_ref().and_then(|entry| entry.object.as_pod());
-        let same = |pod: &Pod| {
-            let scheduled = pod.condition("PodScheduled");
-            scheduled.is_some_and(|scheduled| {
+        let has_same_text = |pod: &Pod| {
+            pod.condition("PodScheduled").is_some_and(|scheduled| {
                 scheduled.status == "False" && scheduled.reason == reason && scheduled.message == message
-            }) && !is_outdated(pod, item)
+            })
+        };
+        let same = |pod: &Pod| {
+            let generation = pod.condition("PodScheduled").map(|scheduled| scheduled.observed_generation);
+            has_same_text(pod) && generation == Some(pod.meta().generation) && !is_outdated(pod, item)
         };
         if known.is_some_and(same) {
             return Ok(());
@@ -80,12 +83,12 @@ impl SchedulingApi {
             }
             let mut pod = pod.clone();
             let outdated = is_outdated(&pod, item);
-            let status = pod.status_mut();
             if outdated {
-                status.nominated_node_name.clear();
+                pod.status_mut().nominated_node_name.clear();
             }
-            has_changed = status.set_condition("PodScheduled", "False", reason, &message, now);
-            Ok(if has_changed || outdated { Verdict::put(pod) } else { Verdict::Keep })
+            has_changed = !has_same_text(&pod);
+            let needs_write = pod.set_condition("PodScheduled", "False", reason, &message, now) || outdated;
+            Ok(if needs_write { Verdict::put(pod) } else { Verdict::Keep })
         });
         match written.await {
             Ok(_) if has_changed => {
@@ -125,6 +128,7 @@ impl SchedulingApi {
                 return Err(ApiError::TooLarge(format!("{field}: {count}, but one call may have {ITEMS_LIMIT}")).into());
             }
         }
+        let first_uid = nominees.first().map(|nominee| nominee.uid.clone());
         for nominee in nominees {
             if let Err(error) = self.chain.registry.nominate(&nominee).await {
                 let failures = vec![Failure { uid: nominee.uid, message: error.to_string() }];
@@ -135,10 +139,14 @@ impl SchedulingApi {
         let message: String = message.chars().take(MESSAGE_LIMIT).collect();
         let scheduler = &scheduler;
         let message = &message;
+        let taker = first_uid.as_ref().unwrap_or(&preemptor);
         let end = |victim: Victim| async move {
             let (namespace, pod, uid) = (&victim.namespace, &victim.pod, &victim.uid);
+            let entry = self.chain.registry.cache.get(Kind::Pod, &format!("{namespace}/{pod}"));
+            let node = entry.as_ref().map_or("", |entry| entry.node());
+            let event = format!("Preempted by pod {taker:.320} on node {node} - {message}");
             match self.delete_victim(user, &victim, message).await {
-                Ok(true) => self.chain.recorder.preempted(namespace, pod, uid, scheduler, message),
+                Ok(true) => self.chain.recorder.preempted(namespace, pod, uid, scheduler, &event),
                 Ok(false) => {}
                 Err(error) => return Some(Failure { uid: victim.uid, message: error.to_string() }),
             }

@@ -45,13 +45,16 @@ impl Strategy for PodStrategy {
 
     fn prepare_create(&self, pod: &mut Pod, context: &WriteContext) {
         let qos_class = resources::qos_class(pod.spec()).map(|class| class.as_str().to_owned()).unwrap_or_default();
-        let mut status = PodStatus { phase: "Pending".into(), qos_class, ..PodStatus::default() };
+        pod.status = Some(PodStatus { phase: "Pending".into(), qos_class, ..PodStatus::default() });
         if pod.node_name().is_some() {
-            status.set_condition("PodScheduled", "True", "", "", context.now);
+            pod.set_condition("PodScheduled", "True", "", "", context.now);
         } else if !pod.spec().scheduling_gates.is_empty() {
-            status.set_condition("PodScheduled", "False", GATED_REASON, GATED_MESSAGE, context.now);
+            pod.set_condition("PodScheduled", "False", GATED_REASON, GATED_MESSAGE, context.now);
         }
-        pod.status = Some(status);
+        // This is no default, because stored pods and templates keep a negative value.
+        if let Some(seconds @ ..0) = &mut pod.spec_mut().termination_grace_period_seconds {
+            *seconds = 1;
+        }
         node_loss::admit(pod, context.now);
     }
 
@@ -117,6 +120,10 @@ pub fn as_new(pod: &Pod) -> Pod {
 /// that the node owns. The node's copies of the other conditions, such as readiness gates, may be outdated.
 pub fn merge_report(pod: &Pod, mut reported: PodStatus) -> PodStatus {
     reported.conditions = minipod_proto::conditions::after_report(&pod.status().conditions, reported.conditions);
+    // As in Kubernetes, the condition of a bound pod has the generation that its node has seen.
+    if let Some(scheduled) = reported.conditions.iter_mut().find(|condition| condition.r#type == "PodScheduled") {
+        scheduled.observed_generation = scheduled.observed_generation.max(reported.observed_generation);
+    }
     merge_status(pod, reported)
 }
 
@@ -152,4 +159,39 @@ fn merge_status(pod: &Pod, mut reported: PodStatus) -> PodStatus {
     reported.conditions.extend(pod.condition(movable).cloned());
     minipod_proto::resize::keep_decision(pod, &mut reported);
     reported
+}
+
+#[cfg(test)]
+mod tests {
+    use minipod_proto::v1::Time;
+
+    use super::*;
+
+    fn created(edit: impl FnOnce(&mut Pod)) -> Pod {
+        let mut pod = Pod::default();
+        pod.meta_mut().generation = 1;
+        edit(&mut pod);
+        let context = WriteContext { now: Time::default(), client: None, custom_version: None };
+        PodStrategy.prepare_create(&mut pod, &context);
+        pod
+    }
+
+    #[test]
+    fn a_new_pod_has_no_negative_grace_period() {
+        for (sent, stored) in [(-1, 1), (0, 0), (5, 5)] {
+            let pod = created(|pod| pod.spec_mut().termination_grace_period_seconds = Some(sent));
+            assert_eq!(pod.spec().termination_grace_period_seconds, Some(stored));
+        }
+    }
+
+    #[test]
+    fn the_condition_scheduled_follows_the_generation_that_the_node_reports() {
+        let generation = |pod: &Pod| pod.condition("PodScheduled").map(|condition| condition.observed_generation);
+        assert_eq!(generation(&created(|pod| pod.spec_mut().scheduling_gates.push(Default::default()))), Some(1));
+        let mut pod = created(|pod| pod.spec_mut().node_name = "n".into());
+        for (observed_generation, want) in [(0, 1), (3, 3), (2, 3)] {
+            pod.status = Some(merge_report(&pod, PodStatus { observed_generation, ..PodStatus::default() }));
+            assert_eq!(generation(&pod), Some(want));
+        }
+    }
 }

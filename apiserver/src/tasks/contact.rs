@@ -308,8 +308,7 @@ impl ContactTask {
                     }
                     let mut pod = pod.clone();
                     let message = format!("node {node} is silent");
-                    let changed =
-                        pod.status_mut().set_condition("Ready", "False", NODE_NOT_READY, &message, registry.now());
+                    let changed = pod.set_condition("Ready", "False", NODE_NOT_READY, &message, registry.now());
                     Ok(if changed { Verdict::put(pod) } else { Verdict::Keep })
                 },
             );

@@ -261,13 +261,7 @@ impl Shared {
         let state = self.call("resize")?;
         let mut object = find(&state, Kind::Pod, &key_of(&request.namespace, &request.name))?;
         if let Some(object::Kind::Pod(pod)) = &mut object.kind {
-            let spec = pod.spec_mut();
-            for container in spec.init_containers.iter_mut().chain(&mut spec.containers) {
-                let change = request.containers.iter().find(|one| one.name == container.name);
-                if let Some(resources) = change.and_then(|one| one.resources.as_ref()) {
-                    minipod_proto::resize::merge(container, resources);
-                }
-            }
+            minipod_proto::resize::merge_request(pod.spec_mut(), &request);
         }
         self.write(state, object)
     }
@@ -463,7 +457,7 @@ impl Shared {
                 state.objects.get(&(Kind::Pod, key_of(&item.namespace, &item.pod))).and_then(Object::as_pod).cloned();
             let Some(mut pod) = pod else { continue };
             let now = Time::from(minipod_clock::now());
-            if pod.status_mut().set_condition("PodScheduled", "False", &item.reason, &item.message, now) {
+            if pod.set_condition("PodScheduled", "False", &item.reason, &item.message, now) {
                 state.put(pod.into());
             }
         }

@@ -1,4 +1,4 @@
-//! `resize`: changes CPU and memory of a running container.
+//! `resize`: changes CPU and memory of a running container, or of a pod as a whole.
 
 use std::str::FromStr;
 
@@ -21,6 +21,9 @@ pub struct ResizeArgs {
     /// The container [default: as with logs].
     #[arg(short, long, value_name = "NAME", default_value = "", hide_default_value = true)]
     pub container: String,
+    /// Change the resources that the pod's containers share (spec.resources), not those of one container.
+    #[arg(long, conflicts_with = "container")]
+    pub whole_pod: bool,
     /// REQUEST, REQUEST:LIMIT or :LIMIT, such as 500m or 500m:2. A limit that was equal to the request changes with it.
     #[arg(long, value_name = "CPU", required_unless_present = "memory")]
     pub cpu: Option<Amounts>,
@@ -60,21 +63,29 @@ impl FromStr for Amounts {
     }
 }
 
-/// Resizes the container.
+/// Resizes the container or the pod.
 pub async fn run(connection: &Connection, options: &ResizeArgs) -> Result<(), CliError> {
     let name = targets::pod_name(&options.pod)?;
     let pod: Pod = connection.client.get(&connection.namespace, name).await?;
-    let container =
-        if options.container.is_empty() { containers::default_container(&pod) } else { options.container.clone() };
-    let present = pod.spec().container(&container).and_then(|container| container.resources.clone());
-    let resources = new_resources(&present.unwrap_or_default(), options.cpu.as_ref(), options.memory.as_ref());
+    let change = |present: Option<&ResourceRequirements>| {
+        Some(new_resources(&present.cloned().unwrap_or_default(), options.cpu.as_ref(), options.memory.as_ref()))
+    };
+    let (resources, containers) = if options.whole_pod {
+        (change(pod.spec().resources.as_deref()), Vec::new())
+    } else {
+        let name =
+            if options.container.is_empty() { containers::default_container(&pod) } else { options.container.clone() };
+        let resources = change(pod.spec().container(&name).and_then(|container| container.resources.as_ref()));
+        (None, vec![resize_request::Container { name, resources }])
+    };
     let request = ResizeRequest {
         namespace: connection.namespace.clone(),
         name: name.to_owned(),
         // The new resources were computed for this pod. With its uid, the server refuses to change another pod that has
         // the same name by now.
         uid: pod.metadata.as_ref().map(|meta| meta.uid.clone()).unwrap_or_default(),
-        containers: vec![resize_request::Container { name: container, resources: Some(resources) }],
+        containers,
+        resources,
         dry_run: options.dry_run,
         ..ResizeRequest::default()
     };

@@ -113,7 +113,7 @@ fn what_says_nothing_is_as_good_as_absent() {
         assert_eq!(crate::unsupported::check(&objects[0]), [], "it is stored too");
     }
     for (spec, container, path) in [
-        ("securityContext: {windowsOptions: {runAsUserName: x}}", "", "spec.securityContext.windowsOptions"),
+        ("resourceClaims: [{name: x}]", "", "spec.resourceClaims"),
         ("volumes: [{name: v, rbd: {}}]", "", "spec.volumes[0].rbd"),
         ("", "imagePulPolicy: null", "spec.containers[0].imagePulPolicy"),
     ] {

@@ -104,9 +104,9 @@ fn dns_config(walk: &mut Walk, config: &PodDnsConfig) {
         walk.wrong("searches", format!("want at most {MAX_SEARCHES} with {MAX_SEARCH_BYTES} bytes together"));
     }
     walk.each("searches", &config.searches, |walk, search| {
-        // A search domain may end with a dot, and may have underscores (as SRV records do). `dns_subdomain` allows
-        // neither, so the check drops the final dot and replaces underscores with hyphens.
-        let name = search.strip_suffix('.').unwrap_or(search).replace('_', "-");
+        // A search domain may end with a dot, and each label may have underscores (as SRV records do). `dns_subdomain`
+        // allows neither. Earlier releases accepted a hyphen at either end.
+        let name = search.strip_suffix('.').unwrap_or(search).replace("._", ".").replace('_', "-");
         if search != "." && dns_subdomain(name.trim_matches('-')).is_err() {
             walk.bad("", search, "want a DNS domain such as svc.example.com");
         }

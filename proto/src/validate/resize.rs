@@ -2,11 +2,12 @@
 //!
 //! Each check adds its problems to a [`Walk`], which knows the path of the current field.
 
-use super::{Problem, checked_update, walk::Walk};
+use super::{MIRROR_ANNOTATION, Problem, checked_update, walk::Walk};
 use crate::{
+    Resource,
     resize::is_resizable,
     resources::qos_class,
-    v1::{Container, Object, Pod, ResizeRequest},
+    v1::{Container, Object, Pod, PodSpec, ResizeRequest, ResourceRequirements},
 };
 
 /// The problems of a resize. `new` is the pod `old` after the changes in `request` were applied.
@@ -23,25 +24,70 @@ pub fn resize_request(pod: &Pod, request: &ResizeRequest) -> Vec<Problem> {
     walk.problems
 }
 
-/// The problems of a write to the subresource `resize`. Only the CPU and memory of containers can change.
+/// The problems of a write to the subresource `resize`. Only the CPU and memory of the pod and of its containers can
+/// change.
 pub fn update_resize(old: &Pod, new: &Pod) -> Vec<Problem> {
-    let fixed_part = |pod: &Pod| {
-        let mut spec = pod.spec().clone();
-        for container in spec.init_containers.iter_mut().chain(&mut spec.containers) {
-            container.resize_policy.clear();
-            let resources = container.resources.get_or_insert_default();
-            resources.limits.retain(|name, _| !is_resizable(name));
-            resources.requests.retain(|name, _| !is_resizable(name));
+    let mut walk = Walk::default();
+    for check in [check_order, check_fixed_part] {
+        walk.within("spec", |walk| check(walk, old.spec(), new.spec()));
+        if !walk.problems.is_empty() {
+            return walk.problems;
         }
-        spec
-    };
-    if fixed_part(old) != fixed_part(new) {
-        return vec![Problem::forbidden(
-            "spec",
-            "only cpu and memory resources are mutable: a resize changes only the resources of containers",
-        )];
     }
     changed_resources(old, new)
+}
+
+/// The old and the new state of both lists of containers, with the name of the list.
+fn lists<'a>(old: &'a PodSpec, new: &'a PodSpec) -> [(&'static str, &'a [Container], &'a [Container]); 2] {
+    [("containers", &old.containers, &new.containers), ("initContainers", &old.init_containers, &new.init_containers)]
+}
+
+/// The later checks compare containers by their position.
+fn check_order(walk: &mut Walk, old: &PodSpec, new: &PodSpec) {
+    for (list, old, new) in lists(old, new) {
+        if old.len() != new.len() {
+            walk.forbidden(list, format!("{list} may not be added or removed on resize"));
+            continue;
+        }
+        for (index, _) in old.iter().zip(new).enumerate().filter(|(_, (old, new))| old.name != new.name) {
+            walk.forbidden(
+                &format!("{list}[{index}].name"),
+                format!("{list} may not be renamed or reordered on resize"),
+            );
+        }
+    }
+}
+
+/// Refuses every change but that of CPU, memory and resize policies.
+fn check_fixed_part(walk: &mut Walk, old: &PodSpec, new: &PodSpec) {
+    let keep_fixed = |resources: &mut ResourceRequirements| {
+        resources.limits.retain(|name, _| !is_resizable(name));
+        resources.requests.retain(|name, _| !is_resizable(name));
+    };
+    let [old, mut new] = [old, new].map(|spec| {
+        let mut spec = spec.clone();
+        keep_fixed(spec.resources.get_or_insert_default().as_mut());
+        for container in spec.init_containers.iter_mut().chain(&mut spec.containers) {
+            container.resize_policy.clear();
+            keep_fixed(container.resources.get_or_insert_default());
+        }
+        spec
+    });
+    if old.resources != new.resources {
+        walk.forbidden("", "only cpu and memory resources are mutable at pod-level");
+    }
+    let pairs = old.init_containers.iter().zip(&new.init_containers).enumerate();
+    for (index, _) in pairs.filter(|(_, (old, new))| old != new) {
+        let rule = "only cpu and memory resources for init or sidecar containers are mutable";
+        walk.forbidden(&format!("initContainers[{index}]"), rule);
+    }
+    new.resources.clone_from(&old.resources);
+    new.init_containers.clone_from(&old.init_containers);
+    if old != new {
+        let rule = "only cpu and memory resources are mutable: a resize changes only the resources of a pod and of its \
+                    containers";
+        walk.forbidden("", rule);
+    }
 }
 
 fn changed_resources(old: &Pod, new: &Pod) -> Vec<Problem> {
@@ -50,12 +96,13 @@ fn changed_resources(old: &Pod, new: &Pod) -> Vec<Problem> {
     check_pod_state(&mut walk, old);
     let (old_spec, new_spec) = (old.spec(), new.spec());
     walk.within("spec", |walk| {
-        for (list, init, old, new) in [
-            ("initContainers", true, &old_spec.init_containers, &new_spec.init_containers),
-            ("containers", false, &old_spec.containers, &new_spec.containers),
-        ] {
+        match (old_spec.resources.as_deref(), new_spec.resources.as_deref()) {
+            (Some(_), None) => walk.forbidden("resources", "pod-level resources cannot be removed, only changed"),
+            (old, new) => walk.within("resources", |walk| check_removal(walk, "pod-level resource", old, new)),
+        }
+        for (list, old, new) in lists(old_spec, new_spec) {
             for (index, (old, new)) in old.iter().zip(new).enumerate().filter(|(_, (old, new))| old != new) {
-                walk.within(&format!("{list}[{index}].resources"), |walk| container(walk, old, new, init));
+                walk.within(&format!("{list}[{index}]"), |walk| container(walk, old, new, list == "initContainers"));
             }
         }
         if let (Ok(before), Ok(after)) = (qos_class(old_spec), qos_class(new_spec))
@@ -70,6 +117,12 @@ fn changed_resources(old: &Pod, new: &Pod) -> Vec<Problem> {
 }
 
 fn check_pod_state(walk: &mut Walk, pod: &Pod) {
+    if pod.meta().annotations.contains_key(MIRROR_ANNOTATION) {
+        walk.forbidden("spec", "static pods cannot be resized");
+    }
+    if pod.spec().os.as_ref().is_some_and(|os| os.name == "windows") {
+        walk.forbidden("spec", "windows pods cannot be resized");
+    }
     if pod.is_terminal() {
         walk.bad("status.phase", &pod.status().phase, "a pod that has ended is not resized");
     }
@@ -80,35 +133,50 @@ fn check_pod_state(walk: &mut Walk, pod: &Pod) {
 
 /// Checks the request itself: its containers must exist, and only CPU and memory can change.
 fn check_request(walk: &mut Walk, pod: &Pod, request: &ResizeRequest) {
-    if request.containers.is_empty() {
-        walk.missing("containers", "want at least one container with the resources that it shall have");
+    if request.containers.is_empty() && request.resources.is_none() {
+        walk.missing("containers", "want the new resources of at least one container, or of the pod");
     }
+    walk.given("resources", request.resources.as_ref(), check_change);
     let known = || pod.spec().all_containers().map(|one| one.name.as_str()).collect::<Vec<_>>().join(", ");
     walk.unique("containers", "name", request.containers.iter().map(|one| one.name.as_str()));
     walk.each("containers", &request.containers, |walk, one| {
         if pod.spec().container(&one.name).is_none() {
             walk.bad("name", &one.name, format!("want a container of the pod: {}", known()));
         }
-        let resources = one.resources.clone().unwrap_or_default();
-        if resources.limits.is_empty() && resources.requests.is_empty() {
-            walk.missing("resources", "want requests or limits of cpu or memory");
-        }
-        for (field, map) in [("limits", &resources.limits), ("requests", &resources.requests)] {
-            for name in map.keys().filter(|name| !is_resizable(name)) {
-                walk.bad(&format!("resources.{field}"), name, "want cpu or memory, nothing else changes in place");
-            }
-        }
+        walk.within("resources", |walk| check_change(walk, &one.resources.clone().unwrap_or_default()));
     });
 }
 
-fn container(walk: &mut Walk, old: &Container, new: &Container, init: bool) {
-    if init && !old.is_sidecar() {
-        walk.forbidden("", "resources for non-sidecar init containers are immutable: it runs to its end with them");
+fn check_change(walk: &mut Walk, resources: &ResourceRequirements) {
+    if resources.limits.is_empty() && resources.requests.is_empty() {
+        walk.missing("", "want requests or limits of cpu or memory");
     }
-    let [old, new] = [old, new].map(|container| container.resources.clone().unwrap_or_default());
+    for (field, map) in [("limits", &resources.limits), ("requests", &resources.requests)] {
+        for name in map.keys().filter(|name| !is_resizable(name)) {
+            walk.bad(field, name, "only cpu and memory resources are mutable: want cpu or memory");
+        }
+    }
+}
+
+fn container(walk: &mut Walk, old: &Container, new: &Container, is_init: bool) {
+    let restarts = new.resize_policy.iter().any(|policy| policy.restart_policy == "RestartContainer");
+    if is_init && !old.is_sidecar() && restarts {
+        walk.forbidden("", "non-sidecar init containers with a resize policy of RestartContainer cannot be resized");
+    }
+    walk.within("resources", |walk| check_removal(walk, "resource", old.resources.as_ref(), new.resources.as_ref()));
+}
+
+/// Refuses the removal of a request or a limit. The message begins with `subject`.
+fn check_removal(
+    walk: &mut Walk,
+    subject: &str,
+    old: Option<&ResourceRequirements>,
+    new: Option<&ResourceRequirements>,
+) {
+    let [old, new] = [old, new].map(|resources| resources.cloned().unwrap_or_default());
     for (field, old, new) in [("limits", old.limits, new.limits), ("requests", old.requests, new.requests)] {
         for name in old.keys().filter(|name| !new.contains_key(*name)) {
-            walk.forbidden(&format!("{field}.{name}"), format!("resource {field} cannot be removed, only changed"));
+            walk.forbidden(&format!("{field}.{name}"), format!("{subject} {field} cannot be removed, only changed"));
         }
     }
 }
@@ -116,7 +184,7 @@ fn container(walk: &mut Walk, old: &Container, new: &Container, init: bool) {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::{manifest, resize::merge, v1::ResourceRequirements};
+    use crate::{manifest, resize::merge};
 
     const POD: &str = "
 apiVersion: v1
@@ -125,6 +193,7 @@ metadata: {name: p}
 spec:
   initContainers:
   - {name: i, image: x, resources: {requests: {cpu: 1}}}
+  - {name: r, image: x, resizePolicy: [{resourceName: cpu, restartPolicy: RestartContainer}]}
   - {name: s, image: x, restartPolicy: Always, resources: {requests: {cpu: 1}}}
   containers:
   - {name: a, image: x, resources: {requests: {cpu: 1, memory: 1Gi}, limits: {memory: 2Gi}}}
@@ -150,7 +219,7 @@ spec:
     #[test]
     fn what_may_change_and_what_not() {
         type Pairs = &'static [(&'static str, &'static str)];
-        let table: [(&str, Pairs, Pairs, &str, &str); 11] = [
+        let table: [(&str, Pairs, Pairs, &str, &str); 12] = [
             ("a", &[("cpu", "2")], &[], "Running", ""),
             ("a", &[("memory", "2Gi")], &[("memory", "4Gi")], "Running", ""),
             ("s", &[("cpu", "500m")], &[], "Running", ""),
@@ -161,9 +230,10 @@ spec:
                 &[("cpu", "2")],
                 &[],
                 "Running",
-                "containers[0].name: Invalid value: \"c\": want a container of the pod: i, s, a, b",
+                "containers[0].name: Invalid value: \"c\": want a container of the pod: i, r, s, a, b",
             ),
-            ("i", &[("cpu", "2")], &[], "Running", "runs to its end"),
+            ("i", &[("cpu", "2")], &[], "Pending", ""),
+            ("r", &[("cpu", "2")], &[], "Pending", "with a resize policy of RestartContainer cannot be resized"),
             ("a", &[("ephemeral-storage", "2")], &[], "Running", "want cpu or memory"),
             ("a", &[("memory", "3Gi")], &[], "Running", "memory limit of 2Gi"),
             ("a", &[("cpu", "many")], &[], "Running", "resources.requests.cpu"),
@@ -198,5 +268,46 @@ spec:
                 r#"spec: Invalid value: "Burstable": Pod QOS Class may not change as a result of resizing: want Guaranteed"#
             ]
         );
+    }
+
+    #[test]
+    fn a_write_of_the_subresource_changes_only_cpu_and_memory() {
+        const OLD: &str = "{apiVersion: v1, kind: Pod, metadata: {name: p}, spec: {\
+            resources: {requests: {cpu: 2}, limits: {cpu: 4}}, \
+            initContainers: [{name: i, image: x}], \
+            containers: [{name: a, image: x, resources: {requests: {cpu: 1}}}, {name: b, image: x}]}}";
+        let pod = |text: &str| {
+            let mut object = manifest::parse(text).expect(text).remove(0);
+            crate::defaults::apply(&mut object);
+            object.as_pod().expect("a pod").clone()
+        };
+        let reordered = "spec.containers[0].name: Forbidden: containers may not be renamed or reordered on resize, \
+                         spec.containers[1].name: Forbidden: containers may not be renamed or reordered on resize";
+        for (from, to, want) in [
+            ("{cpu: 2}", "{cpu: 3, memory: 1Gi}", ""),
+            ("{cpu: 2}", "{cpu: 500m}", "spec.resources.requests.cpu: Invalid value"),
+            ("{cpu: 2}, limits: {cpu: 4", "{cpu: 4}, limits: {memory: 1Gi, cpu: 4", "Pod QOS Class may not change"),
+            (
+                "{cpu: 4}",
+                "{cpu: 4, hugepages-2Mi: 2Mi}",
+                "spec: Forbidden: only cpu and memory resources are mutable at",
+            ),
+            (", limits: {cpu: 4}", "", "spec.resources.limits.cpu: Forbidden: pod-level resource limits cannot be"),
+            ("resources: {requests: {cpu: 2}, limits: {cpu: 4}}, ", "", "pod-level resources cannot be removed"),
+            ("{cpu: 1}", "{}", "spec.containers[0].resources.requests.cpu: Forbidden: resource requests cannot be"),
+            (
+                "{cpu: 1}",
+                "{cpu: 1, ephemeral-storage: 1}",
+                "spec: Forbidden: only cpu and memory resources are mutable",
+            ),
+            ("i, image: x", "i, image: z", "spec.initContainers[0]: Forbidden: only cpu and memory resources for init"),
+            ("name: i", "name: j", "spec.initContainers[0].name: Forbidden: initContainers may not be renamed"),
+            (", {name: b, image: x}", "", "spec.containers: Forbidden: containers may not be added or removed"),
+            ("a, image: x, resources: {requests: {cpu: 1}}}, {name: b", "b, image: x}, {name: a", reordered),
+        ] {
+            let problems = update_resize(&pod(OLD), &pod(&OLD.replace(from, to)));
+            let got = problems.iter().map(ToString::to_string).collect::<Vec<_>>().join(", ");
+            assert!(if want.is_empty() { got.is_empty() } else { got.contains(want) }, "{from} to {to}: {got}");
+        }
     }
 }

@@ -90,6 +90,12 @@ pub fn carry_over(old: &Object, new: &mut Object) {
         new.additions.clone_from(&old.additions);
         default_tolerations::carry_over(old, new);
         token_volume::carry_over(old, new);
+        // The API server stores a negative grace period as 1.
+        if let (Some(1), Some(sent @ ..0)) =
+            (old.termination_grace_period_seconds, &mut new.termination_grace_period_seconds)
+        {
+            *sent = 1;
+        }
         if new.overhead.is_empty() {
             new.overhead.clone_from(&old.overhead);
         }
@@ -224,8 +230,8 @@ fn differences(walk: &mut Walk, old: &PodSpec, new: &PodSpec) {
         places.push(String::new());
     }
     for place in places {
-        let changes = "pod updates may not change fields other than images, activeDeadlineSeconds, tolerations (added), \
-             schedulingGates (removed), and cpu and memory of containers by `minictl resize`";
+        let changes = "pod updates may not change fields other than images, activeDeadlineSeconds, tolerations \
+             (added), schedulingGates (removed), and cpu and memory by `minictl resize`";
         walk.forbidden(&place, changes);
     }
 }

@@ -281,8 +281,9 @@ impl PodInfo {
 fn needs_generation(pod: &Pod) -> Option<i64> {
     let status = pod.status();
     let mut containers = status.init_container_statuses.iter().chain(&status.container_statuses);
-    let has_no_resize_status =
-        minipod_proto::resize::pending(pod).is_none() && containers.all(|one| one.allocated_resources.is_empty());
+    let has_no_resize_status = minipod_proto::resize::pending(pod).is_none()
+        && status.allocated_resources.is_empty()
+        && containers.all(|one| one.allocated_resources.is_empty());
     has_no_resize_status.then_some(pod.meta().generation)
 }
 

@@ -13,10 +13,10 @@ use prost::{
 };
 
 use crate::field_numbers::{
-    container::{NAME, RESOURCES},
+    container::{NAME, RESOURCES, RESTART_POLICY},
     object_meta::LABELS,
     pod::{METADATA, SPEC, STATUS},
-    pod_spec::{CONTAINERS, INIT_CONTAINERS, NODE_NAME},
+    pod_spec::{self, CONTAINERS, INIT_CONTAINERS, NODE_NAME, OVERHEAD},
     pod_status::{CONDITIONS, MESSAGE, PHASE, POD_IP, QOS_CLASS, REASON},
 };
 
@@ -47,7 +47,7 @@ pub(super) fn for_head(path: &[u32]) -> Take {
 pub fn for_report(path: &[u32]) -> Take {
     match path {
         [SPEC | STATUS] | [SPEC, INIT_CONTAINERS | CONTAINERS] => Take::Parts,
-        [SPEC, NODE_NAME] | [SPEC, _, NAME | RESOURCES] => Take::All,
+        [SPEC, NODE_NAME | OVERHEAD | pod_spec::RESOURCES] | [SPEC, _, NAME | RESOURCES | RESTART_POLICY] => Take::All,
         [STATUS, PHASE | CONDITIONS | MESSAGE | REASON | QOS_CLASS] => Take::All,
         _ => Take::Nothing,
     }

@@ -12,6 +12,7 @@ pub mod pod_additions;
 pub mod pod_security;
 pub mod priority;
 pub mod quota;
+pub(crate) mod resize;
 pub mod runtime_class;
 pub mod service_account;
 pub mod service_links;

@@ -184,7 +184,7 @@ pub fn give_up(object: &Object, disruption: Option<&str>, now: Time) -> Verdict 
     if !pod.is_terminal() {
         pod.status_mut().phase = Phase::Failed.as_str().to_owned();
         disruption.into_iter().for_each(|why| {
-            pod.status_mut().set_condition(DISRUPTION_TARGET, "True", "DeletionByPodGC", why, now);
+            pod.set_condition(DISRUPTION_TARGET, "True", "DeletionByPodGC", why, now);
         });
     }
     pod.meta_mut().deletion_timestamp.get_or_insert(now);

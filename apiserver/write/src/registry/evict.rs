@@ -186,7 +186,7 @@ pub(super) fn delete_with_reason(
     if let Verdict::Put(marked) = &mut verdict
         && let Some(pod) = marked.as_pod_mut()
     {
-        pod.status_mut().set_condition(disruption::DISRUPTION_TARGET, "True", why.0, why.1, now);
+        pod.set_condition(disruption::DISRUPTION_TARGET, "True", why.0, why.1, now);
     }
     Ok(verdict)
 }

@@ -7,7 +7,7 @@ use futures_util::future::BoxFuture;
 use minipod_apiserver_cache::entry::CachedObject;
 use minipod_apiserver_storage::error::ApiError;
 use minipod_proto::{
-    Kind, Resource, resize,
+    Kind, resize,
     v1::{Object, Pod, Time},
 };
 
@@ -25,7 +25,7 @@ impl Registry {
         let (Some(old_pod), Some(requested)) = (old.object.as_pod(), new.as_pod().cloned()) else {
             return Err(ApiError::Invalid("only a pod can be resized".into()));
         };
-        *new = granted(old_pod, requested.clone()).into();
+        *new = granted(old_pod, requested.clone(), self.now()).into();
         if dry_run {
             return Ok(Some(old.revision));
         }
@@ -61,7 +61,7 @@ impl Registry {
                     return Ok(Verdict::Keep);
                 };
                 let mut pod = pod.clone();
-                allocate(&mut pod);
+                allocate(&mut pod, self.now());
                 Ok(Verdict::put(pod))
             });
             match granted.await {
@@ -73,34 +73,32 @@ impl Registry {
     }
 }
 
-/// Grants the resources in the pod's spec.
-fn allocate(pod: &mut Pod) {
+/// Grants the resources in the pod's spec. The pod is never without a condition before they are in force, because
+/// clients take that as the end of the resize.
+fn allocate(pod: &mut Pod, now: Time) {
     let granted = pod.clone();
     let status = pod.status_mut();
     status.conditions.retain(|condition| condition.r#type != resize::PENDING);
     resize::set_allocated(status, &granted);
+    pod.set_condition(resize::IN_PROGRESS, "True", "", "", now);
 }
 
 /// The pod with its new resources granted. Only a bound pod has allocated resources. Its status continues to show the
 /// old resources as being in effect until the node reports the new ones.
-fn granted(old: &Pod, mut new: Pod) -> Pod {
-    if old.node_name().is_some() {
-        if resize::pending(old).is_none() {
+fn granted(old: &Pod, mut new: Pod, now: Time) -> Pod {
+    let is_pending = resize::pending(old).is_some();
+    if old.node_name().is_some() && (is_pending || old.spec != new.spec) {
+        if !is_pending {
             resize::set_allocated(new.status_mut(), old);
         }
-        allocate(&mut new);
+        allocate(&mut new, now);
     }
     new
 }
 
 /// The pod with a condition that says why its new resources are not granted.
 fn deferred(old: &Pod, mut new: Pod, reason: &str, message: &str, now: Time) -> Pod {
-    let generation = new.meta().generation;
-    let status = new.status_mut();
-    resize::hold_allocated(status, old);
-    status.set_condition(resize::PENDING, "True", reason, message, now);
-    if let Some(condition) = status.conditions.iter_mut().find(|condition| condition.r#type == resize::PENDING) {
-        condition.observed_generation = generation;
-    }
+    resize::hold_allocated(new.status_mut(), old);
+    new.set_condition(resize::PENDING, "True", reason, message, now);
     new
 }

@@ -10,6 +10,7 @@ use std::collections::BTreeMap;
 use std::fmt::Write as _;
 
 use minipod_proto::Resource;
+use minipod_proto::resize::{IN_PROGRESS, PENDING};
 use minipod_proto::resources::{self, Resources};
 use minipod_proto::v1::{
     Condition, Container, ContainerState, ContainerStatus, Event, Node, NodeCondition, Object, ObjectMeta,
@@ -168,6 +169,13 @@ pub fn pod(pod: &Pod, events: &[Event], now: Time) -> String {
     }
     if let Ok(requests) = resources::pod_requests(spec) {
         page.field("Requests", &resources_line(&requests));
+    }
+    if spec.resources.is_some() {
+        page.within("Shared by the containers", |page| {
+            amounts(page, "", spec.resources.as_deref());
+            let is_resizing = [PENDING, IN_PROGRESS].iter().any(|kind| pod.condition_true(kind));
+            amounts(page, " in force", status.resources.as_deref().filter(|_| is_resizing));
+        });
     }
     handovers(&mut page, pod);
     page.list("Init containers", &spec.init_containers, |page, init| init_container(page, pod, init, now));

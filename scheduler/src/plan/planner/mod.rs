@@ -274,6 +274,10 @@ impl Planner {
         let same = before.is_some_and(|before| {
             (&before.needs, &before.gates, &before.group) == (&info.needs, &info.gates, &info.group)
         });
+        if before.is_some_and(|before| before.needs_generation != info.needs_generation) {
+            // The pod's condition says which generation the scheduler has judged, so an equal message is news too.
+            self.reported.remove(&uid);
+        }
         let before = before.filter(|_| !same).cloned();
         let placed = known.is_some_and(|pod| self.core.node_of(pod).is_some());
         if !same {
@@ -656,7 +660,7 @@ impl Planner {
             let first = waiting.queue.first().and_then(|(_, _, uid)| self.core.pod_id(uid));
             let Some(first) = first else { continue };
             if due {
-                waiting.message = self.core.explain(first).to_string().into();
+                waiting.message = self.core.explain(first).condition_message().into();
                 waiting.explain_at_ms = explain_at_ms;
             }
             waiting.has_unreported_pods = false;

@@ -1,0 +1,141 @@
+//! Refuses a resize that the pod's node can never carry out. [`crate::registry`] decides whether the node has room now.
+
+use minipod_apiserver_storage::error::{ApiError, Denial};
+use minipod_proto::{
+    Kind, Resource, features, resize,
+    resources::{self, CPU, MEMORY},
+    v1::{Node, Object, Pod, PodSpec},
+};
+use serde_json::json;
+
+use crate::registry::Registry;
+
+/// Checks a write of the subresource `resize` against the pod's node.
+///
+/// # Errors
+/// When the node is too small or its agent is too old, and the errors of the store.
+pub(crate) async fn check(registry: &Registry, old: &Pod, new: &Pod) -> Result<(), ApiError> {
+    let Some(name) = old.node_name().filter(|_| old.spec != new.spec) else { return Ok(()) };
+    // The cache may not have seen the upgrade of the agent yet.
+    let stored = registry.read(Kind::Node, name).await?;
+    let node = stored.as_ref().and_then(|entry| Object::as_node(&entry.object));
+    let node = node.ok_or_else(|| ApiError::Forbidden(format!("node {name:?} not found")))?;
+    check_features(old.spec(), new.spec(), node)?;
+    check_size(old, new, node)
+}
+
+/// An older agent would apply new pod-level resources before they are granted, and would not report them.
+fn check_features(old: &PodSpec, new: &PodSpec, node: &Node) -> Result<(), ApiError> {
+    let mut init_containers = old.init_containers.iter().zip(&new.init_containers);
+    let changes_init_container = init_containers.any(|(old, new)| {
+        !old.is_sidecar() && old.resources.clone().unwrap_or_default() != new.resources.clone().unwrap_or_default()
+    });
+    let needs = [
+        (features::POD_LEVEL_RESIZE, old.resources != new.resources),
+        (features::INIT_CONTAINER_RESIZE, changes_init_container),
+    ];
+    let is_declared = |feature: &str| node.status().declared_features.iter().any(|declared| declared == feature);
+    let missing = needs.into_iter().filter(|(feature, is_needed)| *is_needed && !is_declared(feature));
+    let missing: Vec<&str> = missing.map(|(feature, _)| feature).collect();
+    if missing.is_empty() {
+        return Ok(());
+    }
+    Err(ApiError::Forbidden(format!(
+        "pod update requires features {} which are not available on node {:?}: upgrade the node's agent",
+        missing.join(", "),
+        node.name()
+    )))
+}
+
+/// A pod may keep or lower a request that is too large, for example after its node has become smaller.
+fn check_size(old: &Pod, new: &Pod, node: &Node) -> Result<(), ApiError> {
+    let (Ok(held), Ok(wanted), Ok(allocatable)) =
+        (resize::bound_requests(old), resources::pod_requests(new.spec()), resources::node_allocatable(node))
+    else {
+        return Ok(());
+    };
+    let too_large =
+        [CPU, MEMORY].into_iter().filter(|name| wanted.get(name) > allocatable.get(name).max(held.get(name)));
+    let (amounts, advice): (Vec<String>, Vec<String>) = too_large
+        .map(|name| {
+            let (wanted, most) = (wanted.get(name), allocatable.get(name));
+            let advice = format!("{} of {name}", resources::amount_text(name, most));
+            (format!("{name}, requested: {wanted}, allocatable: {most}"), advice)
+        })
+        .unzip();
+    if amounts.is_empty() {
+        return Ok(());
+    }
+    let message = format!(
+        "pods {:?} is forbidden: node didn't have enough allocatable resources: {}: a pod on node {} can have at \
+         most {}",
+        new.name(),
+        amounts.join("; "),
+        node.name(),
+        advice.join(" and ")
+    );
+    // An autoscaler replaces the pod when it finds this cause.
+    let details = json!({"name": new.name(), "kind": "pods", "causes": [{"reason": "NodeCapacity"}]});
+    let denial = Denial { code: 403, reason: "Forbidden".into(), message, details_json: details.to_string() };
+    Err(ApiError::Denied(Box::new(denial)))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// A pod with these requests of CPU: for the pod as a whole, an init container, a sidecar and the app.
+    fn pod([whole, init, sidecar, app]: [&str; 4]) -> Pod {
+        let cpu = |amount: &str| (!amount.is_empty()).then(|| json!({"requests": {"cpu": amount}}));
+        let init_containers = json!([
+            {"name": "init", "resources": cpu(init)},
+            {"name": "sidecar", "restartPolicy": "Always", "resources": cpu(sidecar)},
+        ]);
+        let containers = json!([{"name": "app", "resources": cpu(app)}]);
+        let spec = json!({"resources": cpu(whole), "initContainers": init_containers, "containers": containers});
+        serde_json::from_value(json!({"metadata": {"name": "p"}, "spec": spec})).expect("a pod")
+    }
+
+    fn node(features: &[&str]) -> Node {
+        let status = json!({"allocatable": {"cpu": "4", "memory": "1Gi"}, "declaredFeatures": features});
+        serde_json::from_value(json!({"metadata": {"name": "n"}, "status": status})).expect("a node")
+    }
+
+    #[test]
+    fn an_older_agent_resizes_only_apps_and_sidecars() {
+        let old = pod(["3", "1", "1", "1"]);
+        let both = [features::POD_LEVEL_RESIZE, features::INIT_CONTAINER_RESIZE];
+        for (new, missing) in [
+            (["3", "1", "500m", "2"], None),
+            (["4", "1", "1", "1"], Some(both[0])),
+            (["3", "2", "1", "1"], Some(both[1])),
+        ] {
+            let new = pod(new);
+            let refusal = check_features(old.spec(), new.spec(), &node(&[])).err().map(|error| error.to_string());
+            let named = refusal.as_deref().and_then(|refusal| both.into_iter().find(|name| refusal.contains(name)));
+            assert_eq!((refusal.is_some(), named), (missing.is_some(), missing));
+            assert!(check_features(old.spec(), new.spec(), &node(&both)).is_ok());
+        }
+    }
+
+    #[test]
+    fn a_pod_does_not_grow_beyond_its_node() {
+        for (old, new, fits) in [
+            (["", "", "", "1"], ["", "4", "1", "3"], true),
+            (["", "", "", "1"], ["", "", "2", "3"], false),
+            (["", "", "", "1"], ["", "5", "", "1"], false),
+            (["2", "", "", "1"], ["5", "", "", "1"], false),
+            (["", "", "", "8"], ["", "", "", "6"], true),
+        ] {
+            assert_eq!(check_size(&pod(old), &pod(new), &node(&[])).is_ok(), fits, "{old:?} to {new:?}");
+        }
+        let refused = check_size(&pod(["", "", "", "1"]), &pod(["", "", "", "5"]), &node(&[]));
+        let Err(ApiError::Denied(denial)) = refused else { panic!("{refused:?}") };
+        assert_eq!(
+            denial.message,
+            "pods \"p\" is forbidden: node didn't have enough allocatable resources: cpu, requested: 5000, \
+             allocatable: 4000: a pod on node n can have at most 4 of cpu"
+        );
+        assert!(denial.details_json.contains(r#""causes":[{"reason":"NodeCapacity"}]"#), "{}", denial.details_json);
+    }
+}
