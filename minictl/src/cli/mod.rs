@@ -95,7 +95,7 @@ enum Command {
     Top(top::TopCommand),
     /// Show on which nodes pods would run, without creating them.
     Fit(fit::FitArgs),
-    /// Change CPU and memory of a running pod's container, without a restart unless its resizePolicy asks for one.
+    /// Change CPU and memory of a running pod or its container, without a restart unless a resizePolicy asks for one.
     Resize(resize::ResizeArgs),
     /// Delete objects.
     Delete(delete::DeleteArgs),
