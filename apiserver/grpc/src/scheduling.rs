@@ -13,7 +13,7 @@ use minipod_apiserver_write::{
 use minipod_component_base::grpc_service;
 use minipod_identity::User;
 use minipod_proto::{
-    Kind,
+    Kind, Resource,
     v1::{
         BindBatchRequest, BindBatchResponse, Pod, PreemptRequest, PreemptResponse, ReportUnschedulableRequest,
         ReportUnschedulableResponse, preempt_request::Victim, preempt_response::Failure,
