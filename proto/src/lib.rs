@@ -42,6 +42,7 @@ pub mod defaults;
 pub mod disruption;
 mod documents;
 pub mod duration;
+pub mod event_sources;
 pub mod features;
 pub mod helpers;
 pub mod images;

@@ -4,7 +4,7 @@
 use std::{borrow::Cow, collections::BTreeMap, fmt};
 
 use crate::{
-    Kind, names,
+    Kind, event_sources, names,
     v1::{self, Object, object},
 };
 
@@ -494,6 +494,12 @@ fn event_source(event: &v1::Event) -> &str {
     if component.is_empty() { &event.reporting_component } else { component }
 }
 
+/// Whether the field names the reporter of an event, and the two values are its former and its present name.
+fn names_same_reporter(object: &Object, field: &str, found: &str, wanted: &str) -> bool {
+    let Some(object::Kind::Event(event)) = &object.kind else { return false };
+    matches!(field, "source" | "reportingComponent") && event_sources::are_synonyms(found, wanted, event)
+}
+
 impl FieldSelector {
     /// Parses text such as `spec.nodeName=node-a,status.phase!=Running`. In a value, a backslash must escape each ',',
     /// '=' and '\'. Empty text selects everything.
@@ -568,7 +574,7 @@ impl FieldSelector {
         self.terms.iter().all(|(field, value, equal)| {
             let read = known.iter().find(|(name, _)| name == field).map(|(_, read)| read);
             let found = read.map_or_else(|| content_field(object, field).into(), |read| read(object));
-            (found == value.as_str()) == *equal
+            (found == value.as_str() || names_same_reporter(object, field, &found, value)) == *equal
         })
     }
 }

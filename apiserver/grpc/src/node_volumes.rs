@@ -147,8 +147,8 @@ impl NodeVolumesApi {
             "" => ("Normal", "FileSystemResizeSuccessful", format!("MountVolume.NodeExpandVolume succeeded {subject}")),
             error => ("Warning", "VolumeResizeFailed", format!("NodeExpandVolume failed {subject}: {error}")),
         };
-        self.chain.recorder.of_pod(pod.meta(), event.clone());
-        self.chain.recorder.of_controlled(Kind::PersistentVolumeClaim, claim.meta(), event);
+        self.chain.recorder.of_node_work(&report.node, Kind::Pod, pod.meta(), event.clone());
+        self.chain.recorder.of_node_work(&report.node, Kind::PersistentVolumeClaim, claim.meta(), event);
         Ok(Response::new(ExpansionAnswer {}))
     }
 }

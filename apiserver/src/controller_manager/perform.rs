@@ -16,7 +16,7 @@ use minipod_controllers::{
     brake::{Brake, Counting, WriteEffect},
 };
 use minipod_decisions::{ControllerPlan, ObjectRef, PlannedWrite};
-use minipod_proto::v1::Object;
+use minipod_proto::{Kind, v1::Object};
 
 use super::{Controllers, queue::TaskOutcome};
 
@@ -77,8 +77,13 @@ impl Controllers {
                 let is_refused =
                     !matches!(error, ApiError::Exists { .. } | ApiError::Store(_) | ApiError::Unavailable(_));
                 if is_refused {
-                    let of_change = if scales { "FailedRescale" } else { "FailedUpdate" };
-                    tell(("Warning", if *is_creation { "FailedCreate" } else { of_change }, error.to_string()));
+                    let (reason, start) = match (*is_creation, scales) {
+                        (true, _) if *kind == Kind::CronJob => ("FailedCreate", "Error creating job: "),
+                        (true, _) => ("FailedCreate", "Error creating: "),
+                        (false, true) => ("FailedRescale", ""),
+                        (false, false) => ("FailedUpdate", ""),
+                    };
+                    tell(("Warning", reason, format!("{start}{error}")));
                 }
                 Err(TaskOutcome::Failed {
                     refusal: (is_refused && (*is_creation || scales)).then(|| error.to_string()),

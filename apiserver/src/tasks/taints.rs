@@ -146,7 +146,10 @@ async fn evict(chain: &WriteChain, pod: &Arc<CachedObject>, taint: &Taint, node:
     let deleted = deleted.await;
     match &deleted {
         Ok(Verdict::Keep) | Err(ApiError::NotFound { .. }) => {}
-        Ok(_) => chain.recorder.of_pod(pod.object.meta(), ("Normal", "TaintManagerEviction", message)),
+        Ok(_) => {
+            let message = format!("Marking for deletion Pod {} - {message}", pod.key);
+            chain.recorder.of_pod(pod.object.meta(), ("Normal", "TaintManagerEviction", message));
+        }
         Err(error) => {
             let message = format!("{message}, but its deletion has failed: {error}");
             chain.recorder.of_pod(pod.object.meta(), ("Warning", "FailedEviction", message));

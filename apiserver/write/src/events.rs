@@ -9,6 +9,7 @@ use std::sync::Arc;
 use minipod_component_base::metrics::{Counter, Registry as Metrics};
 use minipod_proto::{
     Kind,
+    event_sources::{KUBELET, Reporter},
     v1::{EventReport, Object, ObjectMeta, bind_batch_request::Item},
 };
 use tokio::sync::mpsc;
@@ -37,20 +38,21 @@ pub struct PendingEvent {
 }
 
 impl PendingEvent {
-    fn new(kind: Kind, report: EventReport, component: &str) -> PendingEvent {
-        let component = component.to_owned();
-        PendingEvent { kind, custom_type: None, report, component, host: String::new(), precedes_start: false }
+    fn new(kind: Kind, report: EventReport, reporter: Reporter) -> PendingEvent {
+        let component = reporter.name(kind, &report.reason).to_owned();
+        let host = if kind == Kind::Node && component == KUBELET { report.pod.clone() } else { String::new() };
+        PendingEvent { kind, custom_type: None, report, component, host, precedes_start: false }
     }
 
     /// An event of a built-in controller. `what` has its type, reason and message.
     pub fn of_controlled(kind: Kind, meta: &ObjectMeta, what: (&str, &str, String)) -> PendingEvent {
-        PendingEvent::new(kind, report((&meta.namespace, &meta.name, &meta.uid), what), "controllers")
+        PendingEvent::new(kind, report((&meta.namespace, &meta.name, &meta.uid), what), Reporter::Controllers)
     }
 
-    /// An event about a pod. `what` has its type, reason and message. An empty `component` stands for the scheduler.
-    fn of_pod((namespace, pod, uid): (&str, &str, &str), component: &str, what: (&str, &str, String)) -> PendingEvent {
-        let component = if component.is_empty() { "scheduler" } else { component };
-        PendingEvent::new(Kind::Pod, report((namespace, pod, uid), what), component)
+    /// An event of a scheduler about a pod. An empty name stands for the default scheduler.
+    fn of_scheduler(pod: (&str, &str, &str), scheduler: &str, what: (&str, &str, String)) -> PendingEvent {
+        let event = PendingEvent::new(Kind::Pod, report(pod, what), Reporter::Scheduler);
+        if scheduler.is_empty() { event } else { PendingEvent { component: scheduler.to_owned(), ..event } }
     }
 }
 
@@ -81,7 +83,13 @@ impl Recorder {
 
     /// Records an event that an agent reports about a pod.
     pub fn reported(&self, report: EventReport, node: &str) {
-        self.record(PendingEvent { host: node.to_owned(), ..PendingEvent::new(Kind::Pod, report, "nodeagent") });
+        self.record(PendingEvent { host: node.to_owned(), ..PendingEvent::new(Kind::Pod, report, Reporter::Agent) });
+    }
+
+    /// Records an event about the work of a node on a pod or a claim, which the API server has learned from a report.
+    pub fn of_node_work(&self, node: &str, kind: Kind, meta: &ObjectMeta, what: (&str, &str, String)) {
+        let event = PendingEvent::new(kind, report((&meta.namespace, &meta.name, &meta.uid), what), Reporter::Agent);
+        self.record(PendingEvent { host: node.to_owned(), ..event });
     }
 
     /// Records an event about a node. `what` has its type (`Normal` or `Warning`), reason and message.
@@ -96,12 +104,13 @@ impl Recorder {
     }
 
     fn without_namespace(&self, (kind, name, uid): (Kind, &str, &str), what: (&str, &str, String)) {
-        self.record(PendingEvent::new(kind, report((NODES_NAMESPACE, name, uid), what), "apiserver"));
+        self.record(PendingEvent::new(kind, report((NODES_NAMESPACE, name, uid), what), Reporter::ApiServer));
     }
 
     /// As [`Recorder::of_node`], about a pod.
     pub fn of_pod(&self, meta: &ObjectMeta, what: (&str, &str, String)) {
-        self.record(PendingEvent::of_pod((&meta.namespace, &meta.name, &meta.uid), "apiserver", what));
+        let report = report((&meta.namespace, &meta.name, &meta.uid), what);
+        self.record(PendingEvent::new(Kind::Pod, report, Reporter::ApiServer));
     }
 
     /// As [`Recorder::of_node`], about a workload or another object that one of the built-in controllers manages.
@@ -119,21 +128,23 @@ impl Recorder {
 
     /// Records that a pod was bound.
     pub fn scheduled(&self, item: &Item, scheduler: &str) {
-        let what = ("Normal", "Scheduled", format!("bound {}/{} to {}", item.namespace, item.pod, item.node));
-        let event = PendingEvent::of_pod((&item.namespace, &item.pod, &item.uid), scheduler, what);
+        let binding = format!("{}/{} to {}", item.namespace, item.pod, item.node);
+        // Programs read Kubernetes' sentence, and scripts for earlier releases read ours.
+        let what = ("Normal", "Scheduled", format!("Successfully assigned {binding} - bound {binding}"));
+        let event = PendingEvent::of_scheduler((&item.namespace, &item.pod, &item.uid), scheduler, what);
         self.record(PendingEvent { precedes_start: true, ..event });
     }
 
     /// Records that no node can take a pod.
     pub fn unschedulable(&self, namespace: &str, pod: &str, uid: &str, scheduler: &str, message: &str) {
         let what = ("Warning", "FailedScheduling", message.to_owned());
-        self.record(PendingEvent::of_pod((namespace, pod, uid), scheduler, what));
+        self.record(PendingEvent::of_scheduler((namespace, pod, uid), scheduler, what));
     }
 
     /// Records that a pod was ended to free resources for a pod with a higher priority.
     pub fn preempted(&self, namespace: &str, pod: &str, uid: &str, scheduler: &str, message: &str) {
         let what = ("Normal", "Preempted", message.to_owned());
-        self.record(PendingEvent::of_pod((namespace, pod, uid), scheduler, what));
+        self.record(PendingEvent::of_scheduler((namespace, pod, uid), scheduler, what));
     }
 
     fn record(&self, event: PendingEvent) {
@@ -149,4 +160,36 @@ pub struct Queue {
     pub receiver: mpsc::Receiver<PendingEvent>,
     /// Counts the events that were not written.
     pub dropped: Arc<Counter>,
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn events_have_the_reporters_and_the_words_of_kubernetes() {
+        let (recorder, mut queue) = Recorder::new(&Metrics::default());
+        let meta = ObjectMeta { namespace: "ns".into(), name: "a".into(), ..ObjectMeta::default() };
+        let item = Item { namespace: "ns".into(), pod: "p".into(), node: "n".into(), ..Item::default() };
+        let what = |reason| ("Normal", reason, String::new());
+        recorder.reported(EventReport::default(), "n");
+        recorder.scheduled(&item, "");
+        recorder.unschedulable("ns", "p", "u", "theirs", "");
+        recorder.of_node(&meta, what("NodeSilent"));
+        recorder.of_node(&meta, what("NodeShutdown"));
+        recorder.of_node_work("n", Kind::PersistentVolumeClaim, &meta, what("VolumeResizeFailed"));
+        recorder.of_controlled(Kind::Job, &meta, what("Completed"));
+        for want in [
+            ["kubelet", "n", ""],
+            ["default-scheduler", "", "Successfully assigned ns/p to n - bound ns/p to n"],
+            ["theirs", "", ""],
+            ["node-controller", "", ""],
+            ["kubelet", "a", ""],
+            ["kubelet", "n", ""],
+            ["job-controller", "", ""],
+        ] {
+            let event = queue.receiver.try_recv().expect("an event");
+            assert_eq!([event.component, event.host, event.report.message], want);
+        }
+    }
 }

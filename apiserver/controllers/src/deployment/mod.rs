@@ -214,10 +214,18 @@ fn create(
     let mut meta = ObjectMeta { name: set_name(deployment, hash), labels, ..deployment.child_metadata() };
     note_revision(&mut meta.annotations, deployment, revision);
     note_size(&mut meta.annotations, limits);
-    plan.events.push(("ScalingReplicaSet", format!("created replica set {} with {replicas} replicas", meta.name)));
+    let message = format!("created replica set {} with {replicas} replicas", meta.name);
+    plan.events.push(scaling_event(&meta.name, 0, replicas, message));
     let min_ready_seconds = deployment.spec().min_ready_seconds;
     let spec = ReplicaSetSpec { replicas, min_ready_seconds, selector: Some(selector), template, ..Default::default() };
     plan.writes.push(PlannedWrite::Create(document(Kind::ReplicaSet, meta, json!({"spec": spec}))));
+}
+
+/// The event for the size of a ReplicaSet. If the size changes, Kubernetes' sentence comes before `message`.
+fn scaling_event(set: &str, before: i64, after: i64, message: String) -> (&'static str, String) {
+    let way = if after > before { "up" } else { "down" };
+    let scaled = format!("Scaled {way} replica set {set} from {before} to {after} - {message}");
+    ("ScalingReplicaSet", if after == before { message } else { scaled })
 }
 
 /// Plans to write the replicas, annotations and `minReadySeconds` of a ReplicaSet, if they have changed. `revision` is
@@ -243,7 +251,7 @@ fn update(
     }
     if replicas != before {
         let message = format!("scaled replica set {} from {before} to {replicas}", set.name());
-        plan.events.push(("ScalingReplicaSet", message));
+        plan.events.push(scaling_event(set.name(), before, replicas, message));
     }
     let mut next = ReplicaSet::clone(&set.typed);
     (next.spec.replicas, next.spec.min_ready_seconds) = (replicas, min_ready_s);
