@@ -19,8 +19,52 @@ fn used(quota: &Object, new: &Object) -> String {
     match charge(quota, (None, &new.clone().into()), Cluster::default().context().view) {
         Ok(Some(status)) => status["used"].to_string().replace('"', ""),
         Ok(None) => "nothing".to_owned(),
-        Err(why) => why.split(':').take(3).collect::<Vec<_>>().join(":"),
+        Err(why) => why.rsplit(" - ").next().unwrap_or_default().split(':').take(3).collect::<Vec<_>>().join(":"),
     }
+}
+
+#[test]
+fn a_refusal_begins_with_the_words_of_kubernetes() {
+    let stated = "{name: b, resources: {requests: {cpu: 300m, memory: 450Mi}}}";
+    for (hard, containers, want) in [
+        (
+            "cpu: 200m, memory: 400Mi, pods: '1'",
+            stated.to_owned(),
+            "exceeded quota: a, requested: cpu=300m,memory=450Mi, used: cpu=0,memory=0, limited: cpu=200m,memory=400Mi \
+             - exceeded quota: a: cpu: 0 of 200m are used, and this needs 300m more; memory: 0 of 400Mi are used, and \
+             this needs 450Mi more",
+        ),
+        (
+            "requests.cpu: '1', limits.memory: 1Gi",
+            format!("{{name: c}}, {stated}"),
+            "failed quota: a: must specify limits.memory for: b,c; requests.cpu for: c - failed quota: a: container c \
+             must state resources.limits.memory",
+        ),
+    ] {
+        let quota = object(Kind::ResourceQuota, &format!("{{hard: {{{hard}}}}}"));
+        let pod = object(Kind::Pod, &format!("{{containers: [{containers}]}}"));
+        assert_eq!(charge(&quota, (None, &pod.into()), Cluster::default().context().view), Err(want.to_owned()));
+    }
+}
+
+#[test]
+fn a_resize_of_the_whole_pod_is_charged_and_frees_nothing_until_it_is_done() {
+    let amounts = |size: &str| format!("resources: {{requests: {{memory: {size}}}, limits: {{memory: {size}}}}}");
+    let pod = |size: &str, status: &str| {
+        object(Kind::Pod, &format!("{{containers: [{{name: c}}], {}}}, status: {{{status}}}", amounts(size)))
+    };
+    let quota = object(Kind::ResourceQuota, "{hard: {limits.memory: 3Gi, memory: 3Gi}}");
+    let (old, cluster) = (DecodedObject::from(pod("1Gi", "")), Cluster::default());
+    let grown = |size| charge(&quota, (Some(&old), &pod(size, "").into()), cluster.context().view);
+    assert_eq!(grown("3Gi").expect("it fits").expect("a charge")["used"]["memory"], "2Gi");
+    assert!(grown("5Gi").is_err_and(|why| why.contains("requested: limits.memory=4Gi,memory=4Gi,")));
+
+    let shrinking = format!(
+        "conditions: [{{type: PodResizeInProgress, status: 'True'}}], allocatedResources: {{memory: 1Gi}}, {}",
+        amounts("2Gi")
+    );
+    assert_eq!(used(&quota, &pod("1Gi", &shrinking)), "{limits.memory:2Gi,memory:2Gi}");
+    assert_eq!(used(&quota, &pod("1Gi", "")), "{limits.memory:1Gi,memory:1Gi}");
 }
 
 #[test]
@@ -93,7 +137,7 @@ fn an_update_is_charged_when_it_moves_a_pod_into_the_scope() {
     for (hard, want) in [("pods: '0'", "exceeded quota: a: pods"), ("cpu: '1'", "failed quota: a: container c")] {
         let quota = object(Kind::ResourceQuota, &format!("{{hard: {{{hard}}}, scopes: [Terminating]}}"));
         let charged = |old, new| charge(&quota, (Some(old), new), cluster.context().view);
-        assert!(charged(&old, &new).is_err_and(|why| why.starts_with(want)), "{hard}");
+        assert!(charged(&old, &new).is_err_and(|why| why.contains(want)), "{hard}");
         assert_eq!(charged(&new, &new), Ok(None), "{hard}");
     }
 }

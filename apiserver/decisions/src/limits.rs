@@ -14,6 +14,17 @@ use crate::{SharedObject, sums::saturated};
 /// Quantities by resource.
 type Amounts = BTreeMap<String, String>;
 
+/// Most violations in one message. gRPC sends the message in a header, which clients limit.
+const MAX_VIOLATIONS: usize = 10;
+
+/// An amount that is out of bounds.
+struct Violation {
+    /// Kubernetes' sentence, which programs read.
+    sentence: String,
+    /// The field, its value and the right value.
+    advice: String,
+}
+
 /// The items of all ranges, each with the name of its range.
 fn items(ranges: &[SharedObject]) -> Result<Vec<(&str, &LimitRangeItem)>, String> {
     let mut items = Vec::new();
@@ -62,14 +73,23 @@ pub fn check_update(old: &Object, new: &Object, ranges: &[SharedObject]) -> Resu
 }
 
 fn check_bounds(old: Option<&Object>, new: &Object, items: &[(&str, &LimitRangeItem)]) -> Result<(), String> {
+    let (mut sentences, mut advice) = (Vec::new(), Vec::new());
     for (range, item) in items {
-        let before = old.map(|old| subjects(old, &item.r#type)).unwrap_or_default();
+        let before: BTreeMap<_, _> = old.into_iter().flat_map(|old| subjects(old, &item.r#type)).collect();
         for (subject, given) in subjects(new, &item.r#type) {
-            let before = before.iter().find(|(name, _)| *name == subject).map(|(_, before)| before);
-            check(item, before, &given).map_err(|why| format!("{subject}: {why} (LimitRange {range})"))?;
+            for violation in check(item, before.get(&subject), &given).into_iter().take(MAX_VIOLATIONS - advice.len()) {
+                advice.push(format!("{subject}: {} (LimitRange {range})", violation.advice));
+                if !sentences.contains(&violation.sentence) {
+                    sentences.push(violation.sentence);
+                }
+            }
         }
     }
-    Ok(())
+    match sentences.as_slice() {
+        [] => Ok(()),
+        [only] => Err(format!("{only} - {}", advice.join("; "))),
+        several => Err(format!("[{}] - {}", several.join(", "), advice.join("; "))),
+    }
 }
 
 /// The parts of an object to which a LimitRange item of type `kind` applies. Each has its name for messages, and its
@@ -93,39 +113,62 @@ fn subjects(object: &Object, kind: &LimitType) -> Vec<(String, ResourceRequireme
     }
 }
 
-fn check(
-    item: &LimitRangeItem,
-    before: Option<&ResourceRequirements>,
-    given: &ResourceRequirements,
-) -> Result<(), String> {
+fn check(item: &LimitRangeItem, before: Option<&ResourceRequirements>, given: &ResourceRequirements) -> Vec<Violation> {
     let of = |map: &Amounts, resource: &String| map.get(resource).and_then(|text| text.parse::<Quantity>().ok());
     let shown = |amount: Option<Quantity>| amount.map_or("none".to_owned(), |amount| amount.to_string());
     // A claim has no limit: its request counts against the maximum.
-    let upper = if item.r#type == LimitType::PersistentVolumeClaim { "requests" } else { "limits" };
+    let upper = if item.r#type == LimitType::PersistentVolumeClaim { "request" } else { "limit" };
     let stated = |given: &ResourceRequirements, name: &String| (of(&given.requests, name), of(&given.limits, name));
     let changed = |(resource, bound): (&String, &String)| {
         let (request, limit) = stated(given, resource);
         let is_changed = before.is_none_or(|before| stated(before, resource) != (request, limit));
         Some((resource.clone(), bound.parse::<Quantity>().ok().filter(|_| is_changed)?, request, limit))
     };
+    let found = |part: &str, amount: Option<Quantity>| match amount {
+        Some(amount) => format!(", but {part} is {amount}"),
+        None => format!(".  No {part} is specified"),
+    };
+    let (kind, mut violations) = (&item.r#type, Vec::new());
     for (resource, least, request, _) in item.min.iter().filter_map(changed) {
         if request.is_none_or(|request| request < least) {
-            return Err(format!("requests.{resource}: found {}: want at least {least}", shown(request)));
+            violations.push(Violation {
+                sentence: format!("minimum {resource} usage per {kind} is {least}{}", found("request", request)),
+                advice: format!("requests.{resource}: found {}: want at least {least}", shown(request)),
+            });
         }
     }
     for (resource, most, _, limit) in item.max.iter().filter_map(changed) {
         if limit.is_none_or(|limit| limit > most) {
-            return Err(format!("{upper}.{resource}: found {}: want at most {most}", shown(limit)));
+            violations.push(Violation {
+                sentence: format!("maximum {resource} usage per {kind} is {most}{}", found(upper, limit)),
+                advice: format!("{upper}s.{resource}: found {}: want at most {most}", shown(limit)),
+            });
         }
     }
-    let milli = |amount: Quantity| i128::from(amount.milli_value_ceil());
     for (resource, ratio, request, limit) in item.max_limit_request_ratio.iter().filter_map(changed) {
-        if request.zip(limit).is_none_or(|(request, limit)| milli(limit) * 1_000 > milli(request) * milli(ratio)) {
+        if let Some(why) = excess_of_ratio(ratio, request, limit) {
             let (request, limit) = (shown(request), shown(limit));
-            return Err(format!("limits.{resource}: found {limit}: want at most {ratio} times the request {request}"));
+            violations.push(Violation {
+                sentence: format!("{resource} max limit to request ratio per {kind} is {ratio}, but {why}"),
+                advice: format!("limits.{resource}: found {limit}: want at most {ratio} times the request {request}"),
+            });
         }
     }
-    Ok(())
+    violations
+}
+
+/// The end of Kubernetes' sentence, if the limit is more than `ratio` times the request.
+fn excess_of_ratio(ratio: Quantity, request: Option<Quantity>, limit: Option<Quantity>) -> Option<String> {
+    let milli = |amount: Quantity| i128::from(amount.milli_value_ceil());
+    match (request.map(milli), limit.map(milli)) {
+        (Some(request), Some(limit)) if limit * 1_000 <= request * milli(ratio) => None,
+        (None | Some(0), _) => Some("no request is specified or request is 0".to_owned()),
+        (_, None) => Some("no limit is specified or limit is 0".to_owned()),
+        (Some(request), Some(limit)) => {
+            let millionths = (limit * 1_000_000 + request / 2) / request;
+            Some(format!("provided ratio is {}.{:06}", millionths / 1_000_000, millionths % 1_000_000))
+        }
+    }
 }
 
 #[cfg(test)]
@@ -150,7 +193,9 @@ mod tests {
         let range = "spec: {limits: [{type: PersistentVolumeClaim, max: {storage: 1Gi}}]}";
         let range = shared(range);
         let found = apply(&mut claim, &[range]).expect_err("the claim is too large");
-        assert!(found.starts_with("the claim: requests.storage: found 5Gi: want at most 1Gi"), "{found}");
+        let want = "maximum storage usage per PersistentVolumeClaim is 1Gi, but request is 5Gi - the claim: \
+                    requests.storage: found 5Gi: want at most 1Gi";
+        assert!(found.starts_with(want), "{found}");
     }
 
     #[test]
@@ -162,19 +207,37 @@ mod tests {
             (
                 "type: Container, max: {cpu: '1'}",
                 "limits: {cpu: 2}",
-                "container c: limits.cpu: found 2: want at most 1",
+                "maximum cpu usage per Container is 1, but limit is 2 - container c: limits.cpu: found 2: \
+                 want at most 1",
             ),
             (
                 "type: Container, min: {cpu: '1'}",
                 "requests: {cpu: 5m}",
-                "container c: requests.cpu: found 5m: want at least 1",
+                "minimum cpu usage per Container is 1, but request is 5m - container c: requests.cpu: found 5m: \
+                 want at least 1",
             ),
-            ("type: Pod, max: {cpu: '1'}", "", "the pod: limits.cpu: found none"),
+            (
+                "type: Pod, max: {cpu: '1'}",
+                "",
+                "maximum cpu usage per Pod is 1.  No limit is specified - the pod: limits.cpu: found none",
+            ),
+            (
+                "type: Container, max: {cpu: '1', memory: 500Mi}",
+                "limits: {cpu: 2, memory: 750Mi}",
+                "[maximum cpu usage per Container is 1, but limit is 2, maximum memory usage per Container is 500Mi, \
+                 but limit is 750Mi] - container c: limits.cpu",
+            ),
+            (
+                "type: Container, maxLimitRequestRatio: {cpu: '2'}",
+                "requests: {cpu: 0}, limits: {cpu: 1}",
+                "cpu max limit to request ratio per Container is 2, but no request is specified or request is 0 - ",
+            ),
             ("type: Container, maxLimitRequestRatio: {cpu: '2'}", "requests: {cpu: 1}, limits: {cpu: 2}", "1 2"),
             (
                 "type: Container, maxLimitRequestRatio: {cpu: '2'}",
                 "requests: {cpu: 1}, limits: {cpu: 3}",
-                "container c: limits.cpu: found 3",
+                "cpu max limit to request ratio per Container is 2, but provided ratio is 3.000000 - container c: \
+                 limits.cpu: found 3",
             ),
         ] {
             let pod = format!(
@@ -197,13 +260,19 @@ mod tests {
         let pod = |size: &str| {
             format!("kind: Pod, spec: {{containers: [{{name: c, resources: {{limits: {{memory: {size}}}}}}}]}}")
         };
-        let ranges = [shared(
-            "spec: {limits: [{type: PersistentVolumeClaim, max: {storage: 2Gi}}, {type: Container, max: {memory: 2Gi}}]}",
-        )];
+        let whole_pod = |size: &str| format!("kind: Pod, spec: {{resources: {{limits: {{memory: {size}}}}}}}");
+        let ranges = [
+            shared("spec: {limits: [{type: Pod, max: {memory: 2Gi}}]}"),
+            shared(
+                "spec: {limits: [{type: PersistentVolumeClaim, max: {storage: 2Gi}}, \
+                 {type: Container, max: {memory: 2Gi}}]}",
+            ),
+        ];
         for (old, new, is_allowed) in [("1Gi", "2Gi", true), ("1Gi", "3Gi", false), ("3Gi", "3Gi", true)] {
             for (kind, pair) in [
                 (minipod_proto::Kind::PersistentVolumeClaim, [old, new].map(claim)),
                 (minipod_proto::Kind::Pod, [old, new].map(pod)),
+                (minipod_proto::Kind::Pod, [old, new].map(whole_pod)),
             ] {
                 let [before, after] = pair.map(|fields| {
                     let json = manifest::parse_value(&format!("{{{fields}}}")).expect("YAML");

@@ -16,7 +16,8 @@ use minipod_proto::{
     Kind, claims,
     data_kinds::{VolumeMove, VolumeRestore},
     quantity::Quantity,
-    resources::{self, CPU, MEMORY, QosClass},
+    resize,
+    resources::{self, CPU, MEMORY, QosClass, ResourceError, Resources},
     v1::{Object, ObjectMeta, Pod, PodAffinityTerm, PodSpec, ResourceRequirements, WeightedPodAffinityTerm},
 };
 use serde_json::{Value as Json, json};
@@ -29,6 +30,9 @@ use crate::{
 
 /// The beginning of the message for an object that needs more than is left.
 pub const EXCEEDED: &str = "exceeded quota";
+
+/// Most containers that a message names for one resource. gRPC sends the message in a header, which clients limit.
+const MAX_NAMED_CONTAINERS: usize = 16;
 
 /// Amounts by their names in `spec.hard`.
 type Usage = BTreeMap<String, Quantity>;
@@ -77,13 +81,15 @@ fn usage(decoded: &DecodedObject, quota: &ResourceQuotaSpec) -> Usage {
     usage.extend((!is_finished_request(object)).then(|| (count_name(kind), one)));
     usage.extend(is_counted(object).then(|| (kind.plural().to_owned(), one)));
     if let Some(pod) = object.as_pod().filter(|_| is_counted(object)) {
-        let amounts = |sum| saturated(pod.spec(), sum).to_map().into_iter().filter(|(name, _)| name != resources::PODS);
+        let amounts = |sum, in_force| {
+            pod_amounts(pod, sum, in_force).to_map().into_iter().filter(|(name, _)| name != resources::PODS)
+        };
         let mut add = |name: String, amount: &str| usage.insert(name, amount.parse().unwrap_or_else(|_| largest()));
-        for (name, amount) in amounts(resources::pod_requests) {
+        for (name, amount) in amounts(resources::pod_requests, resize::scheduled_requests) {
             add(format!("requests.{name}"), &amount);
             add(name, &amount);
         }
-        for (name, amount) in amounts(resources::pod_limits) {
+        for (name, amount) in amounts(resources::pod_limits, resize::scheduled_limits) {
             add(format!("limits.{name}"), &amount);
         }
     } else if let Some(claim) = object.as_claim() {
@@ -102,6 +108,21 @@ fn usage(decoded: &DecodedObject, quota: &ResourceQuotaSpec) -> Usage {
         usage.extend((spec.r#type == ServiceType::LoadBalancer).then(|| ("services.loadbalancers".to_owned(), one)));
     }
     usage
+}
+
+/// The requests or the limits of a pod. During a resize, the larger of the wanted and the present amounts count.
+/// Otherwise a user could lower the spec of a pod that cannot shrink, and spend the quota a second time.
+fn pod_amounts(
+    pod: &Pod,
+    sum: fn(&PodSpec) -> Result<Resources, ResourceError>,
+    in_force: fn(&Pod) -> Result<Resources, ResourceError>,
+) -> Resources {
+    let stated = saturated(pod.spec(), sum);
+    let is_resizing = resize::pending(pod).is_some() || pod.condition(resize::IN_PROGRESS).is_some();
+    match is_resizing.then(|| in_force(pod)) {
+        Some(Ok(in_force)) => stated.max(&in_force),
+        _ => stated,
+    }
 }
 
 /// Whether an object matches all scopes of a quota. Only pods can match a scope.
@@ -208,8 +229,8 @@ pub fn charge(
     let stored_hard = &json["spec"]["hard"];
     let counted_pod = old.map(DecodedObject::object).filter(|old| is_in_scope(old, spec)).and_then(Object::as_pod);
     let new_pod = new.object().as_pod().filter(|_| is_in_scope(new.object(), spec));
-    if let Some(missing) = new_pod.and_then(|pod| unstated(pod, counted_pod, spec)) {
-        return Err(format!("failed quota: {name}: {missing}"));
+    if let Some(missing) = new_pod.and_then(|pod| unstated(pod, counted_pod, name, spec)) {
+        return Err(missing);
     }
     let (before, mut more) = (old.map(|old| usage(old, spec)).unwrap_or_default(), usage(new, spec));
     more.retain(|name, amount| {
@@ -222,15 +243,40 @@ pub fn charge(
     if status["hard"] != *stored_hard || more.keys().any(|name| status["used"][name].is_null()) {
         status = counted(spec, stored_hard, quota.meta(), view);
     }
-    for (resource, amount) in more {
-        let used = quantity(&status["used"][&resource]);
-        let hard = quantity(&stored_hard[&resource]);
-        let exceeded =
-            || format!("{EXCEEDED}: {name}: {resource}: {used} of {hard} are used, and this needs {amount} more");
-        let sum = amount.checked_add(used).ok().filter(|sum| *sum <= hard).ok_or_else(exceeded)?;
-        status["used"][&resource] = sum.to_string().into();
+    let mut excesses = Vec::new();
+    for (resource, requested) in more {
+        let (used, hard) = (quantity(&status["used"][&resource]), quantity(&stored_hard[&resource]));
+        match requested.checked_add(used).ok().filter(|sum| *sum <= hard) {
+            Some(sum) => status["used"][&resource] = sum.to_string().into(),
+            None => excesses.push(Excess { resource, requested, used, hard }),
+        }
     }
-    Ok(Some(status))
+    if excesses.is_empty() { Ok(Some(status)) } else { Err(exceeded(name, &excesses)) }
+}
+
+/// A resource of which an object needs more than is left.
+struct Excess {
+    resource: String,
+    requested: Quantity,
+    used: Quantity,
+    hard: Quantity,
+}
+
+/// The message for an object that does not fit. Programs read Kubernetes' sentence, which comes first.
+fn exceeded(quota: &str, excesses: &[Excess]) -> String {
+    let list = |amount: fn(&Excess) -> Quantity| {
+        excesses.iter().map(|one| format!("{}={}", one.resource, amount(one))).collect::<Vec<_>>().join(",")
+    };
+    let explain = |Excess { resource, requested, used, hard }: &Excess| {
+        format!("{resource}: {used} of {hard} are used, and this needs {requested} more")
+    };
+    format!(
+        "{EXCEEDED}: {quota}, requested: {}, used: {}, limited: {} - {EXCEEDED}: {quota}: {}",
+        list(|one| one.requested),
+        list(|one| one.used),
+        list(|one| one.hard),
+        excesses.iter().map(explain).collect::<Vec<_>>().join("; ")
+    )
 }
 
 /// The message if a pod would not fit the quota even after the pods in `leaving` are gone.
@@ -258,25 +304,34 @@ pub fn refusal_of_successor(
 
 /// Returns a message if a container omits a CPU or memory amount that the quota limits. Such a container could use any
 /// amount. If the quota counts an earlier state of the pod, only new versions of helpers are checked.
-fn unstated(pod: &Pod, counted: Option<&Pod>, quota: &ResourceQuotaSpec) -> Option<String> {
+fn unstated(pod: &Pod, counted: Option<&Pod>, name: &str, quota: &ResourceQuotaSpec) -> Option<String> {
     let is_new = |name: &str| {
         let helper = pod.spec().helper(name);
         counted.is_none_or(|old| helper.is_some_and(|helper| old.spec().helper_run_as(&helper.run_name).is_none()))
     };
-    let limited = |part: &str, resource: &str| {
-        quota.hard.contains_key(&format!("{part}.{resource}"))
-            || (part == "requests" && quota.hard.contains_key(resource))
-    };
-    let pairs = [("requests", CPU), ("requests", MEMORY), ("limits", CPU), ("limits", MEMORY)];
-    pairs.into_iter().filter(|(part, resource)| limited(part, resource)).find_map(|(part, resource)| {
+    // Kubernetes' message has the names in this order.
+    let amounts = [
+        ("cpu", "requests", CPU),
+        ("limits.cpu", "limits", CPU),
+        ("limits.memory", "limits", MEMORY),
+        ("memory", "requests", MEMORY),
+        ("requests.cpu", "requests", CPU),
+        ("requests.memory", "requests", MEMORY),
+    ];
+    let (mut missing, mut advice) = (Vec::new(), None);
+    for (limited, part, resource) in amounts.into_iter().filter(|(limited, ..)| quota.hard.contains_key(*limited)) {
         let states = |given: Option<&ResourceRequirements>| {
             given.is_some_and(|it| if part == "limits" { &it.limits } else { &it.requests }.contains_key(resource))
         };
-        let container = pod
-            .spec()
-            .all_containers()
-            .filter(|it| is_new(&it.name))
-            .find(|it| !states(it.resources.as_ref()) && !states(pod.spec().resources.as_deref()))?;
-        Some(format!("container {} must state resources.{part}.{resource}", container.name))
-    })
+        let lacking = pod.spec().all_containers().filter(|it| is_new(&it.name) && !states(it.resources.as_ref()));
+        let mut lacking: Vec<&str> = lacking.map(|it| it.name.as_str()).collect();
+        if let Some(first) = lacking.first().filter(|_| !states(pod.spec().resources.as_deref())) {
+            advice.get_or_insert_with(|| format!("container {first} must state resources.{part}.{resource}"));
+            lacking.sort_unstable();
+            lacking.truncate(MAX_NAMED_CONTAINERS);
+            missing.push(format!("{limited} for: {}", lacking.join(",")));
+        }
+    }
+    let advice = advice?;
+    Some(format!("failed quota: {name}: must specify {} - failed quota: {name}: {advice}", missing.join("; ")))
 }
