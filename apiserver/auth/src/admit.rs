@@ -7,13 +7,14 @@ use bytes::Bytes;
 use minipod_apiserver_http::Call;
 use minipod_identity::{
     User,
-    rbac::{Decision, PathRequest},
+    rbac::{Decision, PathRequest, policy::impersonation::Mode},
 };
 use tonic::{Status, body::Body, codegen::http::request::Parts};
 
 use crate::{
     Access, Caller, Login, Peer,
     body::{first_message, is_grpc},
+    constrained::{Action, Constraint, disguises},
     identify::impersonation,
     recheck::{Recheck, RecheckInputs},
     table::{Needs, Right, is_long, needs, of_call},
@@ -29,6 +30,8 @@ pub(super) struct AuthCheck {
     pub user: Option<Arc<User>>,
     /// The user that the caller wants to act as.
     pub impersonated: Option<Arc<User>>,
+    /// The mode that has allowed a constrained impersonation.
+    pub impersonation_mode: Option<Mode>,
     /// The rights that the request needs.
     pub rights: Vec<Right>,
     /// The first message of the request, if a check has read it.
@@ -53,7 +56,7 @@ impl AuthCheck {
                 access.check_renewable(certificate, why)?;
                 Arc::clone(self.user.insert(Arc::new(certificate.user.clone())))
             }
-            _ => self.find_user(access, &peer.login, head).await?,
+            _ => self.find_user(access, &peer.login, head, body).await?,
         };
         let caller = Caller { user };
         let denied = |what: &str| Err(Status::permission_denied(format!("user {:?} cannot {what}", caller.user.name)));
@@ -91,20 +94,66 @@ impl AuthCheck {
         if !caller.is_master() && !self.rights.is_empty() {
             recheck_inputs.rights.push((Arc::clone(&caller.user), self.rights.clone()));
         }
-        (!recheck_inputs.rights.is_empty() || recheck_inputs.token.is_some())
+        (!recheck_inputs.rights.is_empty() || recheck_inputs.token.is_some() || recheck_inputs.constraint.is_some())
             .then(|| Recheck(Arc::clone(access), Arc::new(recheck_inputs)))
     }
 
     /// The user to authorize: the impersonated user if there is one, and otherwise the user who has logged in.
-    async fn find_user(&mut self, access: &Access, login: &Login, head: &Parts) -> Result<Arc<User>, Status> {
+    async fn find_user(
+        &mut self,
+        access: &Access,
+        login: &Login,
+        head: &Parts,
+        body: &mut Body,
+    ) -> Result<Arc<User>, Status> {
         let user = access.identify(login, &head.headers, &mut self.recheck_inputs).await?;
         self.user = Some(Arc::clone(&user));
         let Some((other, rights)) = impersonation(&head.headers)? else { return Ok(user) };
         let other = Arc::clone(self.impersonated.insert(Arc::new(other)));
         access.roles.known().await?;
-        access.check(&user, &rights)?;
+        // Boxed, because this future is large and most requests do not need it.
+        Box::pin(self.impersonate(access, (user, other, rights), head, body)).await
+    }
+
+    /// Checks that `user` may make this request as `other`: in a constrained mode, or else by `rights`, which have the
+    /// verb `impersonate`. Returns the user to authorize.
+    async fn impersonate(
+        &mut self,
+        access: &Access,
+        (user, other, rights): (Arc<User>, Arc<User>, Vec<Right>),
+        head: &Parts,
+        body: &mut Body,
+    ) -> Result<Arc<User>, Status> {
+        let mut allowed = disguises(&user, &other, &rights);
+        allowed.retain(|disguise| access.check(&user, &disguise.rights).is_ok());
+        let mut refusal = None;
+        if !allowed.is_empty()
+            && let Some(action) = self.action(head, body).await?.map(Arc::new)
+        {
+            for disguise in allowed {
+                let constraint = Constraint { requester: Arc::clone(&user), disguise, action: Arc::clone(&action) };
+                if let Err(status) = constraint.check(access) {
+                    refusal.get_or_insert(status);
+                    continue;
+                }
+                let other = Arc::clone(self.impersonated.insert(Arc::clone(&constraint.disguise.user)));
+                self.impersonation_mode = Some(constraint.disguise.mode);
+                self.recheck_inputs.constraint = Some(Box::new(constraint));
+                return Ok(other);
+            }
+        }
+        // A user who may take the identity is told the narrow right that is missing, and not the wide one.
+        access.check(&user, &rights).map_err(|wide| refusal.unwrap_or(wide))?;
         self.recheck_inputs.rights.push((user, rights));
         Ok(other)
+    }
+
+    /// The work of a request; `None` if constrained impersonation cannot allow the request.
+    async fn action(&mut self, head: &Parts, body: &mut Body) -> Result<Option<Action>, Status> {
+        let needed = needs(head.uri.path());
+        let Some(Needs::Rights(read)) = needed else { return Ok(Action::of_head(needed, head)) };
+        let rights = self.read(body, read).await?;
+        Ok((!rights.is_empty()).then_some(Action::Objects(rights)))
     }
 
     /// Checks a request of Kubernetes' HTTP API. If it is not about objects, a role must allow its path.

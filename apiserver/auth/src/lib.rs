@@ -11,6 +11,7 @@ pub mod audit;
 mod authorize;
 mod body;
 pub mod caller;
+mod constrained;
 pub mod door;
 pub mod guard;
 mod identify;

@@ -16,7 +16,7 @@ use minipod_identity::{Certificate, User, token::Bound};
 use tokio::{sync::oneshot, time::MissedTickBehavior};
 use tonic::{Status, body::Body, codegen::http::HeaderMap};
 
-use crate::{Access, table::Right};
+use crate::{Access, constrained::Constraint, table::Right};
 
 /// The time between two checks of a call. Users can rely on 5 s, which includes the way of a change to this server.
 const INTERVAL: Duration = Duration::from_secs(4);
@@ -31,12 +31,15 @@ pub(super) struct RecheckInputs {
     /// The checked rights, each with the user who needs them. With impersonation there are up to two users: the one who
     /// has logged in, and the impersonated one.
     pub rights: Vec<(Arc<User>, Vec<Right>)>,
+    /// The rights of a constrained impersonation.
+    pub constraint: Option<Box<Constraint>>,
 }
 
 impl RecheckInputs {
     fn check(&self, access: &Access) -> Result<(), Status> {
         self.certificate.iter().try_for_each(|certificate| access.check_revoked(certificate))?;
         self.token.iter().try_for_each(|objects| access.check_objects(objects)).map_err(Status::unauthenticated)?;
+        self.constraint.iter().try_for_each(|constraint| constraint.check(access))?;
         self.rights.iter().try_for_each(|(user, rights)| access.check(user, rights))
     }
 }

@@ -1,24 +1,36 @@
 //! The strategy of roles and their bindings. The crate minipod-identity has their types and rules.
 
-use minipod_identity::rbac::{ClusterRole, ClusterRoleBinding, Role, RoleBinding, validate};
+use minipod_identity::rbac::{ClusterRole, ClusterRoleBinding, Role, RoleBinding, policy::impersonation, validate};
 use minipod_proto::problem::Problem;
 use serde::{Serialize, de::DeserializeOwned};
 
 use crate::{KindFacts, ObjectDraft, WriteContext, strategy::Strategy};
 
-pub const ROLE: RbacStrategy<Role> = RbacStrategy { set_defaults: |_| {}, validate: |_, role| validate::role(role) };
-pub const CLUSTER_ROLE: RbacStrategy<ClusterRole> =
-    RbacStrategy { set_defaults: |_| {}, validate: |_, role| validate::cluster_role(role) };
+pub const ROLE: RbacStrategy<Role> = RbacStrategy {
+    set_defaults: |_| {},
+    validate: |_, role| validate::role(role),
+    is_dormant: |role| impersonation::is_dormant(&role.metadata, &role.rules),
+};
+pub const CLUSTER_ROLE: RbacStrategy<ClusterRole> = RbacStrategy {
+    set_defaults: |_| {},
+    validate: |_, role| validate::cluster_role(role),
+    is_dormant: |role| impersonation::is_dormant(&role.metadata, role.own_rules()),
+};
 pub const ROLE_BINDING: RbacStrategy<RoleBinding> =
-    RbacStrategy { set_defaults: RoleBinding::set_defaults, validate: validate::role_binding };
-pub const CLUSTER_ROLE_BINDING: RbacStrategy<ClusterRoleBinding> =
-    RbacStrategy { set_defaults: ClusterRoleBinding::set_defaults, validate: validate::cluster_role_binding };
+    RbacStrategy { set_defaults: RoleBinding::set_defaults, validate: validate::role_binding, is_dormant: |_| false };
+pub const CLUSTER_ROLE_BINDING: RbacStrategy<ClusterRoleBinding> = RbacStrategy {
+    set_defaults: ClusterRoleBinding::set_defaults,
+    validate: validate::cluster_role_binding,
+    is_dormant: |_| false,
+};
 
 /// The rules of a role or a binding of the type `T`.
 pub struct RbacStrategy<T> {
     set_defaults: fn(&mut T),
     /// Gets the stored object of an update, and the new one.
     validate: fn(Option<&T>, &T) -> Vec<Problem>,
+    /// Whether the object has verbs that take effect only with a client's write.
+    is_dormant: fn(&T) -> bool,
 }
 
 impl<T: Serialize + DeserializeOwned> Strategy for RbacStrategy<T> {
@@ -29,6 +41,12 @@ impl<T: Serialize + DeserializeOwned> Strategy for RbacStrategy<T> {
         let Ok(mut typed) = document.read::<T>() else { return };
         (self.set_defaults)(&mut typed);
         document.set_unsorted_content(serde_json::to_value(typed).unwrap_or_default());
+    }
+
+    fn prepare_write(&self, _: Option<&ObjectDraft>, new: &mut ObjectDraft, context: &WriteContext) {
+        if context.client.is_some() && new.read::<T>().is_ok_and(|typed| (self.is_dormant)(&typed)) {
+            new.meta_mut().annotations.insert(impersonation::MARK.to_owned(), "true".to_owned());
+        }
     }
 
     fn validate(&self, old: Option<&ObjectDraft>, new: &ObjectDraft) -> Vec<Problem> {

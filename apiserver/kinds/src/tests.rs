@@ -62,6 +62,24 @@ fn only_a_client_gives_a_dormant_object_its_effect() {
 }
 
 #[test]
+fn only_a_client_gives_the_verbs_of_constrained_impersonation_their_effect() {
+    use minipod_identity::rbac::policy::impersonation::MARK;
+
+    let client = User::default();
+    for kind in [Kind::Role, Kind::ClusterRole] {
+        for (verb, client, want) in [
+            ("impersonate:user-info", Some(&client), true),
+            ("impersonate:user-info", None, false),
+            ("*", Some(&client), false),
+        ] {
+            let stored = object(kind, &format!("rules: [{{verbs: ['{verb}'], apiGroups: [a], resources: [users]}}]"));
+            let written = updated(&stored, stored.clone(), client).expect("valid");
+            assert_eq!(written.meta().annotations.contains_key(MARK), want, "{kind} {verb}");
+        }
+    }
+}
+
+#[test]
 fn an_update_removes_only_dormant_finalizers_of_a_namespace() {
     let client = User::default();
     let dormant = object(Kind::Namespace, "spec: {finalizers: [example.com/a]}");

@@ -13,10 +13,10 @@ use minipod_identity::{
 };
 use minipod_proto::{
     Kind, manifest,
-    v1::{CreateJoinTokenRequest, Document, Time, objects_client::ObjectsClient},
+    v1::{CreateJoinTokenRequest, Document, ListRequest, Time, objects_client::ObjectsClient},
 };
 use tokio_stream::StreamExt;
-use tonic::{Code, Status, body::Body, codegen::http};
+use tonic::{Code, Status, body::Body, codegen::http, metadata::MetadataMap};
 use tower::{Layer, ServiceExt};
 
 use super::{binding, object, refused};
@@ -157,6 +157,69 @@ async fn impersonation_needs_a_right_for_each_name() {
     refused(who(account, &[MASTERS]).await, "cannot impersonate groups");
     refused(who("system:serviceaccount:other:a", &[]).await, "cannot impersonate serviceaccounts");
     refused(who("admin", &[]).await, "cannot impersonate users");
+}
+
+#[tokio::test]
+async fn constrained_impersonation_needs_rights_for_the_identity_and_the_request() {
+    let secure = Secure::start().await;
+    let (token, robot) = (secure.account("robot").await, "system:serviceaccount:default:robot");
+    let rules = "rules: [
+        {verbs: ['impersonate:user-info'], apiGroups: [authentication.k8s.io], resources: [users],
+         resourceNames: [bob]},
+        {verbs: ['impersonate:user-info'], apiGroups: [authentication.k8s.io], resources: [groups]},
+        {verbs: ['impersonate:arbitrary-node'], apiGroups: [authentication.k8s.io], resources: [nodes]},
+        {verbs: ['impersonate-on:arbitrary-node:list'], apiGroups: [''], resources: [pods]},
+        {verbs: ['impersonate-on:user-info:list', 'impersonate-on:user-info:watch'], apiGroups: [''],
+         resources: [configmaps, secrets]},
+        {verbs: ['impersonate-on:user-info:get'], nonResourceURLs: [/api]}]";
+    secure.add(object("ClusterRole", "name: deputy", rules)).await;
+    secure.add(binding("", robot, "deputy")).await;
+    secure.add(binding("", "bob", "view")).await;
+    let channel = secure.channel(&Credentials::none(secure.trust()));
+    let headers = |user: &str, group: &str| {
+        let all =
+            [("authorization", &*format!("Bearer {token}")), ("impersonate-user", user), ("impersonate-group", group)]
+                .map(|(name, value)| (http::HeaderName::from_static(name), value.parse().expect("a value")));
+        all.into_iter().filter(|(_, value): &(_, http::HeaderValue)| !value.is_empty()).collect::<http::HeaderMap>()
+    };
+    let get = async |headers: http::HeaderMap, path: &str| {
+        let mut request = http::Request::get(path).body(Body::empty()).expect("a request");
+        *request.headers_mut() = headers;
+        channel.clone().oneshot(request).await.expect("an answer").status().as_u16()
+    };
+    for (user, group, kind, fields, refusal) in [
+        ("bob", "", Kind::ConfigMap, "", ""),
+        ("bob", "staff", Kind::ConfigMap, "", ""),
+        ("bob", "", Kind::Pod, "", "impersonate-on:user-info:list"),
+        ("bob", "", Kind::Secret, "", "cannot list secrets"),
+        ("bob", MASTERS, Kind::ConfigMap, "", "cannot impersonate users"),
+        ("ann", "", Kind::ConfigMap, "", "cannot impersonate users"),
+        ("system:node:a", "", Kind::Pod, "spec.nodeName=a", ""),
+        ("system:node:a", "", Kind::Pod, "spec.nodeName=b", "cannot list pods"),
+    ] {
+        let mut request = tonic::Request::new(ListRequest {
+            kind: kind.name().into(),
+            field_selector: fields.into(),
+            ..Default::default()
+        });
+        *request.metadata_mut() = MetadataMap::from_headers(headers(user, group));
+        let said =
+            ObjectsClient::new(channel.clone()).list(request).await.err().map(|status| status.message().to_owned());
+        assert!(
+            said.as_ref().map_or(refusal.is_empty(), |said| !refusal.is_empty() && said.contains(refusal)),
+            "{user} {kind}: {said:?}"
+        );
+        let code = get(headers(user, group), &format!("/api/v1/{}?fieldSelector={fields}", kind.plural())).await;
+        assert_eq!(code, if refusal.is_empty() { 200 } else { 403 }, "{user} {kind}");
+    }
+    assert_eq!([get(headers("bob", ""), "/api").await, get(headers("bob", ""), "/apis").await], [200, 403]);
+
+    let mut request = tonic::Request::new(watch("ConfigMap", 0));
+    *request.metadata_mut() = MetadataMap::from_headers(headers("bob", ""));
+    let events = ObjectsClient::new(channel.clone()).watch(request).await.expect("a watch").into_inner();
+    secure.admin().delete_object(Kind::ClusterRole, "", "deputy", &DeleteOptions::default()).await.expect("deleted");
+    let end = tokio::time::timeout(PATIENCE, events.filter_map(Result::err).next()).await.expect("the watch ends");
+    assert_eq!(end.map(|status| status.code()), Some(Code::PermissionDenied));
 }
 
 #[tokio::test]

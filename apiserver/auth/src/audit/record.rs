@@ -102,9 +102,13 @@ impl AuditLog {
             wants_answered: wants(Level::RequestResponse),
             ..AuditDetails::default()
         };
+        let mut common = common_fields(head, &user, admission.impersonated.as_deref(), refusal);
+        if let Some(mode) = admission.impersonation_mode {
+            common["authenticationMetadata"] = json!({"impersonationConstraint": mode.verb()});
+        }
         let record = Box::new(Record {
             log: Arc::clone(self),
-            common: common_fields(head, &user, admission.impersonated.as_deref(), refusal),
+            common,
             entries,
             is_long: crate::table::is_long(path),
             status: status_of(Code::Cancelled, ""),

@@ -1,6 +1,8 @@
 //! Decides whether a user may make a request, from a snapshot of all roles and bindings. A role is a list of rules that
 //! allow requests. A binding gives a role to users and groups.
 
+pub mod impersonation;
+
 use std::{borrow::Cow, collections::HashMap};
 
 use super::{
@@ -112,14 +114,16 @@ impl Policy {
     #[must_use]
     pub fn new(objects: &Objects) -> Policy {
         let mut policy = Policy::default();
-        let mut aggregated = aggregate::aggregate(&objects.cluster.roles);
-        for role in &objects.cluster.roles {
+        let cluster_roles = impersonation::cluster_roles_in_effect(&objects.cluster.roles);
+        let mut aggregated = aggregate::aggregate(&cluster_roles);
+        for role in cluster_roles.iter() {
             let name = &role.metadata.name;
             let rules = aggregated.remove(name).unwrap_or_else(|| role.rules.clone());
             policy.add_role("", name, rules);
         }
         for role in objects.roles.iter().filter(|role| !role.metadata.namespace.is_empty()) {
-            policy.add_role(&role.metadata.namespace, &role.metadata.name, role.rules.clone());
+            let rules = impersonation::rules_in_effect(&role.metadata, &role.rules);
+            policy.add_role(&role.metadata.namespace, &role.metadata.name, rules);
         }
         policy.roles.sort_unstable_by(|one, other| one.key().cmp(&other.key()));
         for binding in &objects.cluster.bindings {

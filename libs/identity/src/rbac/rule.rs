@@ -6,7 +6,7 @@
 use std::{collections::BTreeMap, fmt, mem};
 
 use super::{
-    policy::Request,
+    policy::{Request, impersonation::is_identity_verb},
     types::{ALL, PolicyRule},
 };
 
@@ -26,10 +26,17 @@ impl PolicyRule {
 
     /// Whether the rule allows a request. `resource`: the resource with its subresource, such as `pods/log`.
     pub(super) fn allows(&self, request: &Request, resource: &str) -> bool {
-        has(&self.verbs, request.verb)
+        self.has_verb(request.verb)
             && has(&self.api_groups, request.group)
             && self.resources.iter().any(|own| resource_matches(own, resource, request.subresource))
             && (self.resource_names.is_empty() || self.resource_names.iter().any(|name| name == request.name))
+    }
+
+    /// The verb `*` stands for `impersonate:MODE` only in a rule for everything, which has `impersonate` anyway.
+    /// A stored rule with `*` for token reviews, for example, must not begin to allow impersonation.
+    fn has_verb(&self, verb: &str) -> bool {
+        let is_for_everything = || has(&self.api_groups, ALL) && has(&self.resources, ALL);
+        self.verbs.iter().any(|own| own == verb || (own == ALL && (!is_identity_verb(verb) || is_for_everything())))
     }
 
     /// Whether the rule allows a request for a path.
@@ -47,7 +54,7 @@ impl PolicyRule {
         let names = self.resource_names.is_empty()
             || (!other.resource_names.is_empty() && contains_all(&self.resource_names, &other.resource_names));
         names
-            && all(&self.verbs, &other.verbs)
+            && other.verbs.iter().all(|verb| self.has_verb(verb))
             && all(&self.api_groups, &other.api_groups)
             && other.resources.iter().all(resource)
             && other

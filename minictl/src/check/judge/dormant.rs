@@ -1,6 +1,7 @@
 //! Finds the objects that an earlier version has stored without effect.
 
 use minipod_api_types::dormant::Dormancy;
+use minipod_identity::rbac::{ClusterRole, policy::impersonation};
 use minipod_proto::{Kind, names, v1::Object};
 
 use crate::check::facts::Facts;
@@ -13,7 +14,7 @@ pub(super) fn judge(facts: &Facts, out: &mut Judgement) {
 }
 
 fn warning(kind: Kind, object: &Object) -> Option<String> {
-    let Dormancy { lack, advice, patch } = Dormancy::of(object)?;
+    let Dormancy { lack, advice, patch } = Dormancy::of(object).or_else(|| of_role(kind, object))?;
     let meta = object.meta();
     let namespace = if kind.namespaced() { format!(" -n {}", meta.namespace) } else { String::new() };
     // The name of a request may have characters that a shell would interpret.
@@ -25,6 +26,17 @@ fn warning(kind: Kind, object: &Object) -> Option<String> {
     };
     let key = object.key();
     Some(format!("{kind} {key} {lack}, because an earlier version has stored it. {}", remedy.trim_end_matches(". ")))
+}
+
+fn of_role(kind: Kind, object: &Object) -> Option<Dormancy> {
+    // A Role has a subset of a ClusterRole's fields.
+    let role: ClusterRole =
+        object.as_document().filter(|_| matches!(kind, Kind::Role | Kind::ClusterRole))?.read().ok()?;
+    impersonation::is_dormant(&role.metadata, role.own_rules()).then(|| Dormancy {
+        lack: "allows no constrained impersonation".to_owned(),
+        advice: "Read its rules first",
+        patch: None,
+    })
 }
 
 #[cfg(test)]
@@ -55,6 +67,21 @@ mod tests {
             all
         });
         assert!(matches!(&found[..], [only] if only.contains(" stored has no effect")), "{found:?}");
+    }
+
+    #[test]
+    fn only_a_role_that_nobody_has_written_again_is_listed() {
+        let found = warnings(&[Kind::Role, Kind::ClusterRole], |kind| {
+            let role = |name: &str, verb: &str, annotation: &str| {
+                let meta = json!({"name": name, "annotations": {annotation: "true"}});
+                let json = json!({"kind": kind.name(), "metadata": meta, "rules": [{"verbs": [verb]}]});
+                Document::from_json(json).expect("JSON")
+            };
+            let verb = "impersonate:user-info";
+            vec![role("stored", verb, "a"), role("written", verb, impersonation::MARK), role("other", "*", "a")]
+        });
+        assert_eq!(found.len(), 2, "{found:?}");
+        assert!(found.iter().all(|text| text.contains("stored allows no constrained impersonation")), "{found:?}");
     }
 
     #[test]

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use clap::{ArgGroup, Args, Subcommand};
+use minipod_identity::rbac::policy::impersonation::is_constrained_verb;
 use minipod_identity::rbac::{
     AggregationRule, ClusterRole, ClusterRoleBinding, PolicyRule, Role, RoleBinding, RoleRef, Subject,
 };
@@ -129,7 +130,8 @@ impl RoleArgs {
                 "add them: --verb=get,list --resource=pods",
             ));
         }
-        for verb in self.verb.iter().filter(|verb| paths.is_empty() && !VERBS.split(' ').any(|known| known == *verb)) {
+        let is_known = |verb: &str| VERBS.split(' ').any(|known| known == verb) || is_constrained_verb(verb);
+        for verb in self.verb.iter().filter(|verb| paths.is_empty() && !is_known(verb)) {
             print_warning!("--verb: no request has the verb {verb:?}; there are: {VERBS}");
         }
         let mut by_group = BTreeMap::<String, Vec<String>>::new();

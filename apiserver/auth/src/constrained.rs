@@ -1,0 +1,202 @@
+//! Constrained impersonation (KEP-5284): a user may act as somebody else in chosen requests only.
+//!
+//! The user needs two rights of one [`Mode`]: one for the identity, and one for the request. The other identity must
+//! have the right for the request too, which `admit.rs` checks as for any caller.
+
+use std::sync::Arc;
+
+use minipod_apiserver_http::Call;
+use minipod_identity::{
+    User,
+    rbac::{
+        Decision, PathRequest, Request as Question,
+        policy::impersonation::{GROUP, Mode},
+    },
+    user::{MASTERS, SERVICE_ACCOUNT},
+};
+use minipod_proto::names;
+use tonic::{Status, codegen::http::request::Parts};
+
+use crate::{
+    Access,
+    body::is_grpc,
+    reviews::Review,
+    table::{Needs, Right, of_call},
+};
+
+/// The extra fact of a token that names the node of its pod.
+const NODE_NAME: &str = "authentication.kubernetes.io/node-name";
+
+/// An identity that a user wants to take in one mode.
+pub(super) struct Disguise {
+    pub mode: Mode,
+    /// The user that the request is made as.
+    pub user: Arc<User>,
+    /// The rights that the identity needs.
+    pub rights: Vec<Right>,
+}
+
+/// The modes that fit an impersonation, the narrowest first. `rights` are those that the verb `impersonate` would need
+/// for `wanted`: one for the name, and then one for each further header.
+pub(super) fn disguises(requester: &User, wanted: &Arc<User>, rights: &[Right]) -> Vec<Disguise> {
+    let in_mode = |mode: Mode, right: &Right| Right { verb: mode.verb(), group: GROUP.to_owned(), ..right.clone() };
+    let with_same_names = |mode| Disguise {
+        mode,
+        user: Arc::clone(wanted),
+        rights: rights.iter().map(|right| in_mode(mode, right)).collect(),
+    };
+    // The groups of nodes and service accounts follow from their names.
+    let has_only_name = rights.len() == 1;
+    if let Some(node) = wanted.name.strip_prefix("system:node:") {
+        if !has_only_name || names::dns_subdomain(node).is_err() {
+            return Vec::new();
+        }
+        let of_node = |mode: Mode, name: &str| Disguise {
+            mode,
+            user: Arc::new(User::node(node)),
+            rights: vec![Right { name: name.to_owned(), ..Right::new(mode.verb(), GROUP, "nodes") }],
+        };
+        let is_associated = requester.name.starts_with(SERVICE_ACCOUNT)
+            && requester.extra.get(NODE_NAME).is_some_and(|names| *names == [node]);
+        // As in Kubernetes, a rule for the associated node cannot name nodes.
+        let associated = is_associated.then(|| of_node(Mode::AssociatedNode, "*"));
+        return associated.into_iter().chain([of_node(Mode::ArbitraryNode, node)]).collect();
+    }
+    if rights.first().is_some_and(|right| right.resource == "serviceaccounts") {
+        return has_only_name.then(|| with_same_names(Mode::ServiceAccount)).into_iter().collect();
+    }
+    let is_allowed = !wanted.is_in(MASTERS) && wanted.extra.keys().all(|key| is_key_of_a_domain(key));
+    is_allowed.then(|| with_same_names(Mode::UserInfo)).into_iter().collect()
+}
+
+/// Whether the key of an extra fact is like `example.com/scopes`.
+fn is_key_of_a_domain(key: &str) -> bool {
+    let is_of_path = |c: char| c.is_ascii_lowercase() || c.is_ascii_digit() || "/-._~%!$&'()*+,;=:".contains(c);
+    key.split_once('/').is_some_and(|(domain, path)| {
+        names::dns_subdomain(domain).is_ok() && !path.is_empty() && path.chars().all(is_of_path)
+    })
+}
+
+/// The work of a request, in the terms of roles.
+pub(super) enum Action {
+    /// The request needs these rights. It needs none if every caller gets the same answer.
+    Objects(Vec<Right>),
+    /// The request is for a path that names no object.
+    Path { verb: String, path: String },
+}
+
+impl Action {
+    /// The action of a request whose head says it all. `None` if the rights are in the first message, and for the calls
+    /// of nodes and API servers: no role describes these, so no role can constrain them.
+    pub fn of_head(needed: Option<Needs>, head: &Parts) -> Option<Action> {
+        let path = head.uri.path();
+        let of_path = || Action::Path { verb: head.method.as_str().to_ascii_lowercase(), path: path.to_owned() };
+        let of_review = |review: Review| Action::Objects(vec![review.right()]);
+        Some(match (needed, is_grpc(&head.headers)) {
+            (None, false) => {
+                Call::parse(&head.method, &head.uri).map_or_else(of_path, |call| Action::Objects(vec![of_call(&call)]))
+            }
+            (Some(Needs::Review(review)), _) => of_review(review),
+            (Some(Needs::Login), false) => of_path(),
+            (Some(Needs::Login), true) => match path {
+                "/minipod.v1.Identities/WhoAmI" => of_review(Review::SelfSubject),
+                "/minipod.v1.Identities/CanI" => of_review(Review::SelfSubjectAccess),
+                _ => Action::Objects(Vec::new()),
+            },
+            _ => return None,
+        })
+    }
+}
+
+/// The facts because of which a constrained impersonation is allowed.
+pub(super) struct Constraint {
+    /// The user who has logged in.
+    pub requester: Arc<User>,
+    pub disguise: Disguise,
+    pub action: Arc<Action>,
+}
+
+impl Constraint {
+    /// Checks the requester's rights for the identity and for the action.
+    pub fn check(&self, access: &Access) -> Result<(), Status> {
+        let (user, mode) = (&*self.requester, self.disguise.mode);
+        access.check(user, &self.disguise.rights)?;
+        let result = |decision| match decision {
+            Decision::Allowed => Ok(()),
+            Decision::Denied { reason } => Err(Status::permission_denied(reason)),
+        };
+        let policy = access.roles.policy();
+        match &*self.action {
+            Action::Objects(rights) => rights.iter().try_for_each(|right| {
+                let Right { verb, group, resource, subresource, namespace, name, .. } = right;
+                let verb = &mode.verb_on(verb);
+                result(policy.authorize(&Question { user, verb, group, resource, subresource, namespace, name }))
+            }),
+            Action::Path { verb, path } => {
+                result(policy.authorize_path(&PathRequest { user, verb: &mode.verb_on(verb), path }))
+            }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use tonic::codegen::http::{HeaderMap, Request};
+
+    use super::*;
+    use crate::{identify::impersonation, table::needs};
+
+    #[test]
+    fn the_headers_choose_the_modes() {
+        let mut on_a = User::service_account("ns", "agent");
+        on_a.extra.insert(NODE_NAME.to_owned(), vec!["a".to_owned()]);
+        let no_account = User { name: "eve".into(), ..on_a.clone() };
+        for (requester, headers, want) in [
+            (&on_a, "user=system:node:a", "associated-node nodes *; arbitrary-node nodes a"),
+            (&on_a, "user=system:node:b", "arbitrary-node nodes b"),
+            (&no_account, "user=system:node:a", "arbitrary-node nodes a"),
+            (&on_a, "user=system:node:a group=system:nodes", ""),
+            (&on_a, "user=system:node:A group=system:nodes", ""),
+            (&on_a, "user=system:serviceaccount:ns:x", "serviceaccount serviceaccounts x"),
+            (&on_a, "user=system:serviceaccount:ns:x uid=1", ""),
+            (&on_a, "user=bob group=g uid=1", "user-info users bob, user-info groups g, user-info uids 1"),
+            (&on_a, "user=bob extra-a.io%2fb=c", "user-info users bob, user-info userextras/a.io/b c"),
+            (&on_a, "user=bob extra-b=c", ""),
+            (&on_a, "user=bob group=system:masters", ""),
+        ] {
+            let header = |text: &str| {
+                let (name, value) = text.split_once('=').expect("a pair");
+                (format!("impersonate-{name}").parse().expect("a name"), value.parse().expect("a value"))
+            };
+            let map: HeaderMap = headers.split(' ').map(header).collect();
+            let (wanted, rights) = impersonation(&map).expect("valid").expect("another user");
+            let shown = |disguise: &Disguise| {
+                assert_eq!(disguise.user.node_name().is_some(), headers.contains("system:node:"));
+                let shown = |right: &Right| {
+                    assert_eq!(right.group, GROUP);
+                    format!("{} {} {}", right.verb.trim_start_matches("impersonate:"), right.resource, right.name)
+                };
+                disguise.rights.iter().map(shown).collect::<Vec<_>>().join(", ")
+            };
+            let found: Vec<String> = disguises(requester, &Arc::new(wanted), &rights).iter().map(shown).collect();
+            assert_eq!(found.join("; "), want, "{headers}");
+        }
+    }
+
+    #[test]
+    fn the_calls_of_nodes_and_servers_have_no_action() {
+        for (call, has_action) in [
+            ("Nodes/Session", false),
+            ("Nodes/Tunnel", false),
+            ("Identities/Renew", false),
+            ("Identities/PodToken", false),
+            ("Relays/Relay", false),
+            ("Objects/Unknown", false),
+            ("Identities/WhoAmI", true),
+        ] {
+            let request = Request::post(format!("/minipod.v1.{call}")).header("content-type", "application/grpc");
+            let (head, ()) = request.body(()).expect("a request").into_parts();
+            assert_eq!(Action::of_head(needs(head.uri.path()), &head).is_some(), has_action, "{call}");
+        }
+    }
+}

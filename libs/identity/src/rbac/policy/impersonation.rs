@@ -1,0 +1,169 @@
+//! The verbs of constrained impersonation (KEP-5284). With them, a role lets a user act as somebody else in chosen
+//! requests only. `impersonate:MODE` names the identities, and `impersonate-on:MODE:VERB` names the requests.
+
+use std::borrow::Cow;
+
+use minipod_proto::v1::ObjectMeta;
+
+use crate::rbac::types::{ClusterRole, PolicyRule};
+
+/// The API group of the identities in rules.
+pub const GROUP: &str = "authentication.k8s.io";
+/// The annotation that gives a role's verbs of constrained impersonation their effect. Earlier releases stored these
+/// verbs without effect, and an upgrade must not grant anything.
+pub const MARK: &str = "minipod.dev/constrained-impersonation";
+
+/// The kind of identity that a user takes.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Mode {
+    /// The node to which the token of a service account is bound.
+    AssociatedNode,
+    /// Any node.
+    ArbitraryNode,
+    /// A service account.
+    ServiceAccount,
+    /// Any other user, with groups, a uid and extra facts.
+    UserInfo,
+}
+
+impl Mode {
+    const ALL: [Mode; 4] = [Mode::AssociatedNode, Mode::ArbitraryNode, Mode::ServiceAccount, Mode::UserInfo];
+
+    /// The verb that allows an identity.
+    #[must_use]
+    pub fn verb(self) -> &'static str {
+        match self {
+            Mode::AssociatedNode => "impersonate:associated-node",
+            Mode::ArbitraryNode => "impersonate:arbitrary-node",
+            Mode::ServiceAccount => "impersonate:serviceaccount",
+            Mode::UserInfo => "impersonate:user-info",
+        }
+    }
+
+    /// The verb that allows requests with `verb` under such an identity.
+    #[must_use]
+    pub fn verb_on(self, verb: &str) -> String {
+        format!("impersonate-on:{}:{verb}", self.name())
+    }
+
+    fn name(self) -> &'static str {
+        self.verb().trim_start_matches("impersonate:")
+    }
+}
+
+/// Whether this is the verb `impersonate:MODE` of a mode.
+pub(crate) fn is_identity_verb(verb: &str) -> bool {
+    Mode::ALL.into_iter().any(|mode| mode.verb() == verb)
+}
+
+/// Whether this is a verb of constrained impersonation.
+#[must_use]
+pub fn is_constrained_verb(verb: &str) -> bool {
+    let on = verb.strip_prefix("impersonate-on:").and_then(|rest| rest.split_once(':'));
+    is_identity_verb(verb) || on.is_some_and(|(name, _)| Mode::ALL.into_iter().any(|mode| mode.name() == name))
+}
+
+/// Whether a role with these rules names verbs of constrained impersonation, and lacks the [`MARK`].
+#[must_use]
+pub fn is_dormant(meta: &ObjectMeta, rules: &[PolicyRule]) -> bool {
+    !meta.annotations.contains_key(MARK) && rules.iter().flat_map(|rule| &rule.verbs).any(|it| is_constrained_verb(it))
+}
+
+impl ClusterRole {
+    /// The rules that the role's author has written. An aggregated role has none.
+    #[must_use]
+    pub fn own_rules(&self) -> &[PolicyRule] {
+        if self.aggregation_rule.is_some() { &[] } else { &self.rules }
+    }
+}
+
+/// The rules of a role without its dormant verbs.
+pub(super) fn rules_in_effect(meta: &ObjectMeta, rules: &[PolicyRule]) -> Vec<PolicyRule> {
+    let mut rules = rules.to_vec();
+    if is_dormant(meta, &rules) {
+        rules.retain_mut(|rule| {
+            rule.verbs.retain(|verb| !is_constrained_verb(verb));
+            !rule.verbs.is_empty()
+        });
+    }
+    rules
+}
+
+/// The cluster roles without their dormant verbs, so that no aggregated role collects these.
+pub(super) fn cluster_roles_in_effect(roles: &[ClusterRole]) -> Cow<'_, [ClusterRole]> {
+    if !roles.iter().any(|role| is_dormant(&role.metadata, role.own_rules())) {
+        return Cow::Borrowed(roles);
+    }
+    let in_effect =
+        |role: &ClusterRole| ClusterRole { rules: rules_in_effect(&role.metadata, &role.rules), ..role.clone() };
+    Cow::Owned(roles.iter().map(in_effect).collect())
+}
+
+#[cfg(test)]
+mod tests {
+    use minipod_proto::v1::LabelSelector;
+
+    use super::*;
+    use crate::{
+        User,
+        rbac::{
+            AggregationRule, ClusterRoleBinding, Objects, Policy, Role, RoleBinding, RoleRef, Subject,
+            testing::{allows, rule},
+        },
+    };
+
+    const AS_ACCOUNT: &str = "impersonate:serviceaccount serviceaccounts.authentication.k8s.io";
+
+    /// A policy in which the user eve has these rules in the namespace `a`. `way` is the kind of role that she has.
+    fn policy(way: &str, rules: &[&str], is_marked: bool) -> Policy {
+        let mut source = ClusterRole::new("source", rules.iter().map(|text| rule(text)).collect());
+        source.metadata.annotations.extend(is_marked.then(|| (MARK.to_owned(), "true".to_owned())));
+        let (mut objects, eve) = (Objects::default(), vec![Subject::user("eve")]);
+        if way == "namespaced" {
+            let mut role = Role::new("a", "source", source.rules);
+            role.metadata.annotations = source.metadata.annotations;
+            let role_ref = RoleRef { kind: "Role".into(), ..RoleRef::cluster_role("source") };
+            objects.roles.push(role);
+            objects.bindings.push(RoleBinding::new("a", "b", role_ref, eve));
+        } else {
+            let aggregation_rule = Some(AggregationRule { cluster_role_selectors: vec![LabelSelector::default()] });
+            let aggregated = ClusterRole { aggregation_rule, ..ClusterRole::new("aggregated", source.rules.clone()) };
+            objects.cluster.roles = vec![source, aggregated];
+            objects.cluster.bindings.push(ClusterRoleBinding::new("b", way, eve));
+        }
+        Policy::new(&objects)
+    }
+
+    #[test]
+    fn stored_verbs_grant_nothing_without_the_mark() {
+        let eve = User::new("eve", []);
+        let rules = [
+            "impersonate:serviceaccount authentication.k8s.io serviceaccounts -",
+            "get,impersonate-on:serviceaccount:list - pods -",
+        ];
+        for way in ["source", "aggregated", "namespaced"] {
+            for is_marked in [false, true] {
+                let policy = policy(way, &rules, is_marked);
+                let found = [AS_ACCOUNT, "impersonate-on:serviceaccount:list pods", "get pods"]
+                    .map(|request| allows(&policy, &eve, request, "a", ""));
+                assert_eq!(found, [is_marked, is_marked, true], "{way}");
+                assert_eq!(policy.covers(&eve, "a", &[rule(rules[0])]).is_ok(), is_marked, "{way}");
+            }
+        }
+    }
+
+    #[test]
+    fn a_star_allows_an_identity_only_in_a_rule_for_everything() {
+        let eve = User::new("eve", []);
+        let wanted = [rule("impersonate:serviceaccount authentication.k8s.io serviceaccounts -")];
+        for (text, want) in
+            [("* * * -", true), ("* authentication.k8s.io * -", false), ("* * serviceaccounts -", false)]
+        {
+            let policy = policy("source", &[text, "* - pods -"], false);
+            assert_eq!(allows(&policy, &eve, AS_ACCOUNT, "a", ""), want, "{text}");
+            assert_eq!(policy.covers(&eve, "a", &wanted).is_ok(), want, "{text}");
+            assert!(policy.covers(&eve, "a", &[rule(text)]).is_ok(), "{text}");
+            assert!(allows(&policy, &eve, "impersonate-on:serviceaccount:list pods", "a", ""), "{text}");
+        }
+    }
+}
