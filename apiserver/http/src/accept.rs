@@ -14,6 +14,8 @@ pub struct Offer<'a> {
     pub media_type: &'a str,
     /// The kind that the answer is converted to, such as `Table`; empty for the object itself.
     pub kind: &'a str,
+    /// The API group of that kind.
+    pub group: &'a str,
     /// The version of that kind.
     pub version: &'a str,
 }
@@ -25,7 +27,7 @@ pub fn offers(headers: &HeaderMap) -> impl Iterator<Item = Offer<'_>> {
         let mut parts = one.split(';').map(str::trim);
         let media_type = parts.next().unwrap_or_default();
         let parameter = |name: &str| parts.clone().find_map(|part| part.strip_prefix(name)).unwrap_or_default();
-        Offer { media_type, kind: parameter("as="), version: parameter("v=") }
+        Offer { media_type, kind: parameter("as="), group: parameter("g="), version: parameter("v=") }
     })
 }
 

@@ -42,6 +42,8 @@ impl KubernetesApi {
                 return answer.ok_or_else(|| Failure::nothing_at(path));
             }
             ("/metrics/slis", _) => return Ok(answer::text(200, &health_metrics(self.chain.registry.cache.trouble()))),
+            ("/statusz", _) => return self.process.statusz(request.headers()),
+            ("/flagz", _) => return self.process.flagz(request.headers()),
             ("/metrics", _) => return Ok(answer::text(200, &self.metrics.render())),
             ("/openapi/v2", _) => {
                 let custom = served.iter().filter_map(|served| self.described(served)).map(old::simplified);

@@ -6,6 +6,7 @@
 //! | `resources.rs` | lists the resources and their verbs |
 //! | `scope.rs` | the resource of a call, and the checks of a body against the URL |
 //! | `discovery.rs` | tells clients about these resources, and about their fields |
+//! | `process_pages.rs` | `/statusz` and `/flagz` |
 //! | `read.rs`, `watch.rs` | get, list and watch |
 //! | `converted_selector.rs` | field selectors for custom kinds with a conversion webhook |
 //! | `node_leases.rs`, `component_status.rs` | the Leases of nodes and the health of the store, which are not stored |
@@ -32,6 +33,7 @@ mod metrics;
 mod node_leases;
 mod options;
 mod output;
+mod process_pages;
 mod proxy;
 mod read;
 mod resources;
@@ -60,6 +62,7 @@ use tonic::{Status, body::Body, codegen::http};
 use tower::{Layer, Service};
 
 pub use node_leases::NodeLeases;
+pub use process_pages::ProcessPages;
 pub use streams::MayUpgrade;
 
 use self::{scope::RequestScope, streams::Content};
@@ -75,6 +78,7 @@ pub struct KubernetesApi {
     pub pods: PodStreams,
     pub tunnels: Arc<Tunnels>,
     pub node_leases: NodeLeases,
+    pub process: ProcessPages,
 }
 
 impl KubernetesApi {

@@ -1,6 +1,7 @@
 //! The command line of `minipod-apiserver`, and the configuration that follows from it.
 
 use std::{
+    collections::BTreeMap,
     net::{IpAddr, Ipv4Addr, SocketAddr},
     path::PathBuf,
     time::Duration,
@@ -152,6 +153,8 @@ pub struct Args {
     snapshot_dir: Option<PathBuf>,
     #[command(flatten)]
     cluster: ClusterFlags,
+    #[arg(skip)]
+    pub shown: BTreeMap<String, String>,
 }
 
 impl Args {
@@ -185,6 +188,7 @@ impl Args {
             member: MemberSettings { name: self.name.clone(), listen: self.peer_listen },
             snapshots: self.snapshots(),
             limits: Limits::default(),
+            shown_flags: self.shown.clone(),
         })
     }
 

@@ -2,10 +2,11 @@
 
 mod cluster_flags;
 mod flags;
+mod shown_flags;
 
 use std::{ffi::OsString, path::PathBuf, process::ExitCode};
 
-use clap::Parser;
+use clap::FromArgMatches;
 use flags::{Args, FlagsError};
 use minipod_apiserver_members::growth::{MemberRecord, has_log};
 use minipod_component_base::{
@@ -45,13 +46,22 @@ pub fn command() -> clap::Command {
 /// Runs the server with this command line, until a signal ends it.
 #[must_use]
 pub fn main(words: Vec<OsString>) -> ExitCode {
-    match run(Args::parse_from(words)) {
+    match run(parse(words)) {
         Ok(()) => ExitCode::SUCCESS,
         Err(error) => {
             eprintln!("minipod-apiserver: {error}");
             ExitCode::FAILURE
         }
     }
+}
+
+/// Reads the flags. Wrong flags end the process.
+fn parse(words: Vec<OsString>) -> Args {
+    let mut command = command();
+    let matches = command.try_get_matches_from_mut(words).unwrap_or_else(|error| error.exit());
+    let mut args = Args::from_arg_matches(&matches).unwrap_or_else(|error| error.format(&mut command).exit());
+    args.shown = shown_flags::shown_flags(&command, &matches);
+    args
 }
 
 fn run(args: Args) -> Result<(), MainError> {

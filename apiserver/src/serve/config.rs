@@ -1,6 +1,6 @@
 //! The configuration of a server.
 
-use std::{net::SocketAddr, path::PathBuf, time::Duration};
+use std::{collections::BTreeMap, net::SocketAddr, path::PathBuf, time::Duration};
 
 use minipod_apiserver_auth::{audit::AuditArgs, door::PlainRule, oidc::OidcArgs};
 use minipod_apiserver_cache::Limits;
@@ -135,6 +135,8 @@ pub struct Config {
     pub oidc: OidcArgs,
     /// Limits on the memory of the cache.
     pub limits: Limits,
+    /// The flags that `/flagz` shows, without secrets.
+    pub shown_flags: BTreeMap<String, String>,
 }
 
 impl Config {

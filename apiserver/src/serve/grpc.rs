@@ -26,7 +26,7 @@ use minipod_apiserver_grpc::{
     versions::VersionsApi,
     workloads::WorkloadsApi,
 };
-use minipod_apiserver_kubernetes::{KubernetesApi, KubernetesLayer, NodeLeases};
+use minipod_apiserver_kubernetes::{KubernetesApi, KubernetesLayer, NodeLeases, ProcessPages};
 use minipod_apiserver_nodes::{pod_streams::PodStreams, register::Registrar, session};
 use minipod_apiserver_tunnels::relay::RelayApi;
 use minipod_component_base::{shutdown::Shutdown, window::CONNECTION_WINDOW_BYTES};
@@ -161,6 +161,7 @@ pub fn services(
             sessions: Arc::clone(&parts.sessions),
             grace: config.node_grace,
         },
+        process: ProcessPages::new(config.shown_flags.clone()),
         metrics: Arc::clone(&parts.metrics),
         chain: chain(),
     };

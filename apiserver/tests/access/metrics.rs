@@ -79,6 +79,10 @@ async fn the_metrics_count_what_has_happened() {
         ["", "sli_"].map(|it| sum(&page, &format!("apiserver_request_{it}duration_seconds_sum verb=POST")));
     assert!(own < whole, "the time of the webhook is no time of the server: {own} {whole}");
     assert_eq!(sum(&monitor.page("/metrics/slis").await, "kubernetes_healthcheck"), 5.0);
+    for path in ["/statusz", "/flagz"] {
+        editor.expect(&format!("GET {path}"), "{}", 403).await;
+        assert!(monitor.page(path).await.starts_with(&format!("\napiserver {}\n", &path[1..])), "{path}");
+    }
     drop(watch);
     monitor.until_metric(r#"verb="WATCH",version="v1"} 0"#).await;
 }

@@ -165,6 +165,7 @@ pub fn config(etcd: &Etcd) -> Config {
         audit: Default::default(),
         oidc: Default::default(),
         limits: Limits::default(),
+        shown_flags: Default::default(),
     }
 }
 

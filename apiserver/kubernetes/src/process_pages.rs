@@ -1,0 +1,123 @@
+//! The pages `/statusz` and `/flagz`, which describe this process (KEP-4827 and KEP-4828). Each is a text for people,
+//! or an object of the API group `config.k8s.io` for programs.
+
+use std::{collections::BTreeMap, time::Instant};
+
+use minipod_apiserver_http::{Answer, Failure, accept, answer};
+use minipod_component_base::version;
+use minipod_proto::{api_level::MINOR, manifest, v1::Time};
+use serde_json::{Value as Json, json};
+use tonic::codegen::http::{HeaderMap, HeaderValue, header::WARNING};
+
+const GROUP: &str = "config.k8s.io";
+/// The name that Kubernetes' API server has in its pages.
+const COMPONENT: &str = "apiserver";
+/// The paths that help to find a fault.
+const PATHS: [&str; 7] = ["/flagz", "/healthz", "/livez", "/metrics", "/readyz", "/statusz", "/version"];
+
+/// The facts of this process that the pages show.
+pub struct ProcessPages {
+    started: Time,
+    /// The uptime comes from the monotonic clock, because the wall clock may be set after the start.
+    since: Instant,
+    flags: BTreeMap<String, String>,
+}
+
+impl ProcessPages {
+    /// The pages of a server that starts now. `flags` must hold no secret.
+    #[must_use]
+    pub fn new(flags: BTreeMap<String, String>) -> ProcessPages {
+        ProcessPages { started: minipod_clock::now().into(), since: Instant::now(), flags }
+    }
+
+    pub(super) fn statusz(&self, headers: &HeaderMap) -> Result<Answer, Failure> {
+        let (started, up_s) = (Time::from_unix(self.started.seconds, 0), self.since.elapsed().as_secs());
+        let (binary, level) = (format!("1.{MINOR}.0+minipod.{}", version::VERSION), format!("1.{MINOR}"));
+        let text = format!(
+            "\nStarted: {started}\nUp: {} hr {:02} min {:02} sec\nGo version: none\nBinary version: {binary}\n\
+             Emulation version: {level}\nPaths: {}\n",
+            up_s / 3_600,
+            up_s / 60 % 60,
+            up_s % 60,
+            PATHS.join(" ")
+        );
+        let fields = json!({
+            "startTime": started, "uptimeSeconds": up_s, "goVersion": "none", "binaryVersion": binary,
+            "emulationVersion": level, "paths": PATHS,
+        });
+        page(headers, "Statusz", &text, fields)
+    }
+
+    pub(super) fn flagz(&self, headers: &HeaderMap) -> Result<Answer, Failure> {
+        let lines: Vec<String> = self.flags.iter().map(|(name, value)| format!("{name}={value}\n")).collect();
+        page(headers, "Flagz", &lines.concat(), json!({"flags": self.flags}))
+    }
+}
+
+/// Answers in the first form that the client accepts. As in Kubernetes, a client must name the kind to get an object.
+fn page(headers: &HeaderMap, kind: &str, text: &str, mut fields: Json) -> Result<Answer, Failure> {
+    let is_served = |offer: &accept::Offer| match offer.media_type {
+        "" | "*/*" | "text/*" | "text/plain" if offer.kind.is_empty() => true,
+        answer::JSON | accept::YAML | "application/*" | "*/*" => {
+            offer.group == GROUP && offer.kind == kind && matches!(offer.version, "v1beta1" | "v1alpha1")
+        }
+        _ => false,
+    };
+    let offer = accept::offers(headers).find(is_served).ok_or_else(|| {
+        let message = format!("Accept: want text/plain or {};g={GROUP};v=v1beta1;as={kind}", answer::JSON);
+        Failure::new(406, "NotAcceptable", message)
+    })?;
+    if offer.kind.is_empty() {
+        let warning = "Warning: This endpoint is not meant to be machine parseable. Its form may change.";
+        return Ok(answer::text(200, &format!("\n{COMPONENT} {}\n{warning}\n{text}", kind.to_ascii_lowercase())));
+    }
+    fields["kind"] = kind.into();
+    fields["apiVersion"] = format!("{GROUP}/{}", offer.version).into();
+    fields["metadata"] = json!({"name": COMPONENT});
+    let mut answer = match offer.media_type {
+        accept::YAML => answer::whole(200, accept::YAML, manifest::value_to_yaml(fields)),
+        _ => answer::json(200, &fields),
+    };
+    if offer.version == "v1alpha1" {
+        let warning = HeaderValue::from_static("299 - \"config.k8s.io/v1alpha1 is deprecated; use v1beta1\"");
+        answer.headers_mut().insert(WARNING, warning);
+    }
+    Ok(answer)
+}
+
+#[cfg(test)]
+mod tests {
+    use http_body_util::BodyExt;
+    use tonic::codegen::http::header::ACCEPT;
+
+    use super::*;
+
+    #[tokio::test]
+    async fn a_page_has_the_first_form_that_the_client_accepts() {
+        let pages = ProcessPages::new([("node-grace".to_owned(), "15s".to_owned())].into());
+        let (beta, alpha) = ("g=config.k8s.io;v=v1beta1;as=KIND", "g=config.k8s.io;v=v1alpha1;as=KIND");
+        let text = ["\nUp: 0 hr 00 min ", "\nnode-grace=15s\n"];
+        for (accepted, want) in [
+            (String::new(), text),
+            ("application/json, */*".to_owned(), text),
+            (format!("application/json;{beta}, text/plain"), [r#""uptimeSeconds":"#, r#""node-grace":"15s""#]),
+            (format!("application/yaml;{alpha}"), ["apiVersion: config.k8s.io/v1alpha1"; 2]),
+            ("application/json".to_owned(), ["NotAcceptable"; 2]),
+            ("application/json;g=other;v=v1beta1;as=KIND".to_owned(), ["NotAcceptable"; 2]),
+            (format!("text/plain;{beta}"), ["NotAcceptable"; 2]),
+        ] {
+            let headers = |kind| -> HeaderMap {
+                [(ACCEPT, accepted.replace("KIND", kind).parse().expect("a header"))].into_iter().collect()
+            };
+            for (answer, want) in
+                [pages.statusz(&headers("Statusz")), pages.flagz(&headers("Flagz"))].into_iter().zip(want)
+            {
+                let answer = answer.unwrap_or_else(|failure| failure.answer());
+                assert_eq!(answer.headers().contains_key(WARNING), accepted.contains("v1alpha1"), "{accepted}");
+                let body = answer.into_body().collect().await.expect("a body").to_bytes();
+                let body = String::from_utf8_lossy(&body);
+                assert!(body.contains(want), "{accepted}: {body}");
+            }
+        }
+    }
+}
