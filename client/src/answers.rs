@@ -16,7 +16,7 @@ pub(crate) struct AnswerStream<T> {
 impl<T> AnswerStream<T> {
     /// The next message; `None` at the end. Cancel safe.
     pub(crate) async fn next(&mut self) -> Result<Option<T>, ClientError> {
-        self.stream.message().await.map_err(|status| ClientError::from_status(self.operation.clone(), &status))
+        self.stream.message().await.map_err(|status| ClientError::of_stream(self.operation.clone(), &status))
     }
 
     /// Passes all messages to `take`. `timeout` is the time limit for each message.

@@ -222,6 +222,15 @@ impl ClientError {
         }
     }
 
+    /// As [`ClientError::from_status`], for an answer that has begun. A status that the server has sent has no source.
+    pub(crate) fn of_stream(operation: Operation, status: &Status) -> ClientError {
+        if status.source().is_none() {
+            return ClientError::from_status(operation, status);
+        }
+        let message = "the connection broke: the API server has stopped, or the network has failed".to_owned();
+        ClientError::Unavailable { operation, message }
+    }
+
     /// Whether the object does not exist.
     #[must_use]
     pub fn is_not_found(&self) -> bool {
@@ -313,6 +322,14 @@ fn causes(status: &Status) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn an_answer_that_breaks_off_says_so_in_plain_words() {
+        let said = |status| ClientError::of_stream(Operation::new("read", "a log"), &status).to_string();
+        let broken = said(Status::from_error(std::io::Error::other("h2 protocol error").into()));
+        assert!(broken.contains("the API server has stopped") && !broken.contains("h2"), "{broken}");
+        assert!(said(Status::unavailable("the node is gone")).contains("the node is gone"));
+    }
 
     #[test]
     fn who_speaks_something_else_is_no_api_server() {

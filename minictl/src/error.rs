@@ -206,7 +206,10 @@ impl CliError {
             CliError::Join(minipod_client::daemon::JoinError::Unreachable(_)) => {
                 Some("check that an API server runs, and that this machine reaches its port".to_owned())
             }
-            CliError::Manifest { .. } => Some("nothing was sent; correct the file and try again".to_owned()),
+            CliError::Manifest { source_name, .. } => {
+                let source = if source_name == INLINE_PATCH { INLINE_PATCH } else { "the file" };
+                Some(format!("nothing was sent; correct {source} and try again"))
+            }
             CliError::Usage { hint, .. } | CliError::Failed { hint, .. } => Some(hint.clone()),
             CliError::StoreMember(RemoteError::Connect { .. }) => Some(
                 "the API server serves its store where --store-listen says; without --endpoints minictl asks the API server".to_owned(),
@@ -265,6 +268,9 @@ const fn store_hint(error: &ToolError) -> Option<&'static str> {
         _ => None,
     }
 }
+
+/// The name of a patch from the command line, in [`CliError::Manifest`].
+pub const INLINE_PATCH: &str = "the patch";
 
 #[cfg(test)]
 mod tests {

@@ -12,7 +12,7 @@ use serde_json::Value;
 use crate::args::{Format, dry_run, dry_run_note};
 use crate::connection::Connection;
 use crate::console::{self, print};
-use crate::error::CliError;
+use crate::error::{CliError, INLINE_PATCH};
 use crate::manifests::encoding;
 use crate::targets::{self, Target};
 use crate::{objects, waiting};
@@ -81,7 +81,7 @@ pub async fn run(connection: &Connection, options: &PatchArgs) -> Result<(), Cli
 /// Reads the patch. Returns the name of its source, for error messages, and its text.
 fn read(options: &PatchArgs) -> Result<(String, String), CliError> {
     match (&options.patch, options.patch_file.as_deref()) {
-        (Some(patch), _) => Ok(("the patch".to_owned(), patch.clone())),
+        (Some(patch), _) => Ok((INLINE_PATCH.to_owned(), patch.clone())),
         (None, Some("-") | None) => {
             let (name, mut bytes) = ("standard input".to_owned(), Vec::new());
             std::io::stdin().lock().read_to_end(&mut bytes).map_err(CliError::file("read", "-"))?;

@@ -44,6 +44,8 @@ pub async fn attach(
 ) -> Result<(), CliError> {
     let AttachOptions { stdin, tty, from_start, is_quiet } = options;
     let streams = streams_of(pod, container);
+    // The API server refuses a container that does not exist, and notes about its manifest would mislead.
+    let (is_quiet, streams) = (is_quiet || streams.is_none(), streams.unwrap_or_default());
     let sends_input = stdin && streams.stdin;
     if stdin && !streams.stdin && !is_quiet {
         print_stderr!("container {:?} takes no input: its manifest has no stdin: true", text::line(container));
@@ -77,12 +79,12 @@ struct Streams {
     tty: bool,
 }
 
-fn streams_of(pod: &Pod, container: &str) -> Streams {
+fn streams_of(pod: &Pod, container: &str) -> Option<Streams> {
     let spec = pod.spec();
     let debug = spec.ephemeral_containers.iter().find(|known| known.name == container);
     let of_debug = debug.map(|known| Streams { stdin: known.stdin, tty: known.tty });
     let own = spec.container(container).map(|known| Streams { stdin: known.stdin, tty: known.tty });
-    own.or(of_debug).unwrap_or_default()
+    own.or(of_debug)
 }
 
 /// Passes the streams between the user and the process until the process ends. An exit code other than 0 becomes
@@ -159,8 +161,8 @@ mod tests {
         pod.spec_mut().containers = vec![Container { name: "a".into(), stdin: true, ..Container::default() }];
         let debug = EphemeralContainer { name: "d".into(), tty: true, ..EphemeralContainer::default() };
         pod.spec_mut().ephemeral_containers = vec![debug];
-        assert_eq!(streams_of(&pod, "a"), Streams { stdin: true, tty: false });
-        assert_eq!(streams_of(&pod, "d"), Streams { stdin: false, tty: true });
-        assert_eq!(streams_of(&pod, "x"), Streams::default());
+        assert_eq!(streams_of(&pod, "a"), Some(Streams { stdin: true, tty: false }));
+        assert_eq!(streams_of(&pod, "d"), Some(Streams { stdin: false, tty: true }));
+        assert_eq!(streams_of(&pod, "x"), None);
     }
 }
