@@ -1,7 +1,4 @@
 //! The rules of Kubernetes' Pod Security Standard `baseline`.
-//!
-//! One rule of Kubernetes has nothing to check here: `windowsHostProcess`. `core.proto` has no `windowsOptions`, and
-//! `minipod_proto::unsupported` refuses that field.
 
 use std::collections::BTreeSet;
 
@@ -20,12 +17,13 @@ pub(super) const RULES: &[Rule] = &[
     Rule { id: "hostPorts", since: 0, replaces: None, check: host_ports },
     Rule { id: "hostProbesAndHostLifecycle", since: hosts::SINCE, replaces: None, check: hosts::check },
     Rule { id: "privileged", since: 0, replaces: None, check: privileged },
-    Rule { id: "procMount", since: 0, replaces: None, check: proc_mount },
+    Rule { id: "procMount", since: 0, replaces: None, check: proc_mount_of_host_users },
     Rule { id: "seLinuxOptions", since: 0, replaces: None, check: se_linux },
     // Before version 1.19, Kubernetes reads the seccomp profile from annotations. minipod does not use these
     // annotations, so the rule checks the fields in all versions.
     Rule { id: "seccompProfile_baseline", since: 0, replaces: None, check: seccomp },
     Rule { id: "sysctls", since: 0, replaces: None, check: sysctls },
+    Rule { id: "windowsHostProcess", since: 0, replaces: None, check: host_process },
 ];
 
 /// Capabilities that containers may add: those that containers get by default, except `NET_RAW`.
@@ -147,7 +145,11 @@ fn privileged(pod: &Subject) -> Option<Violation> {
     })
 }
 
-fn proc_mount(pod: &Subject) -> Option<Violation> {
+fn proc_mount_of_host_users(pod: &Subject) -> Option<Violation> {
+    proc_mount(pod).filter(|_| !pod.is_relaxed())
+}
+
+pub(super) fn proc_mount(pod: &Subject) -> Option<Violation> {
     let is_forbidden = |kind: &&str| !["", "Default"].contains(kind);
     let kinds = containers(pod.spec).filter_map(|container| Some(container.context?.proc_mount.as_str()));
     let kinds: BTreeSet<&str> = kinds.filter(is_forbidden).collect();
@@ -210,4 +212,16 @@ fn sysctls(pod: &Subject) -> Option<Violation> {
     let names = pod.context().into_iter().flat_map(|context| &context.sysctls).map(|sysctl| sysctl.name.as_str());
     let forbidden: Vec<&str> = names.filter(|name| !is_allowed(&SYSCTLS, name, pod.minor)).collect();
     (!forbidden.is_empty()).then(|| Violation { reason: "forbidden sysctls", detail: forbidden.join(", ") })
+}
+
+fn host_process(pod: &Subject) -> Option<Violation> {
+    let of_pod = pod.context().and_then(|context| context.windows_options.as_ref()?.host_process);
+    let names = pod.containers_with(|container| {
+        container.context.and_then(|context| context.windows_options.as_ref()?.host_process) == Some(true)
+    });
+    let setters = setters(of_pod == Some(true), &names);
+    (!setters.is_empty()).then(|| Violation {
+        reason: "hostProcess",
+        detail: format!("{} must not set securityContext.windowsOptions.hostProcess=true", setters.join(" and ")),
+    })
 }

@@ -11,6 +11,8 @@ use super::{
 
 /// The first minor version that has the rule.
 pub(super) const SINCE: u32 = 34;
+/// The name of the rule in messages.
+pub(super) const REASON: &str = "probe or lifecycle host";
 
 /// A call that a probe or a hook makes to a host of its choice.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
@@ -53,7 +55,7 @@ pub(super) fn check(pod: &Subject) -> Option<Violation> {
     }
     let names: Vec<&str> = names.into_iter().collect();
     (!names.is_empty()).then(|| Violation {
-        reason: "probe or lifecycle host",
+        reason: REASON,
         detail: format!(
             "{} {} probe or lifecycle {} {}",
             named("container", &names),

@@ -1,4 +1,4 @@
-//! The Pod Security Standards of Kubernetes 1.34: which pods a namespace allows, by the namespace's labels.
+//! The Pod Security Standards of Kubernetes 1.36: which pods a namespace allows, by the namespace's labels.
 //!
 //! [`Policy::of`] reads the labels, and [`decide`] compares a pod with the policy. [`evaluate`] compares a pod with one
 //! standard. The rules are the tables in `baseline` and `restricted`. All functions are pure.
@@ -79,13 +79,19 @@ pub struct Outcome {
 /// into a warning: Kubernetes only warns about templates, and refuses their pods.
 #[must_use]
 pub fn decide(policy: &Policy, pod: &Pod) -> Outcome {
-    let violated = |standard: Standard| {
+    decide_without(policy, pod, None)
+}
+
+/// `spared` is the reason of a rule that only warns.
+fn decide_without(policy: &Policy, pod: &Pod, spared: Option<&str>) -> Outcome {
+    let violated = |standard: Standard, spared: Option<&str>| {
         let violations = evaluate(standard.level, standard.version, pod.meta(), pod.spec());
-        let texts: Vec<String> = violations.iter().map(ToString::to_string).collect();
+        let counted = violations.iter().filter(|violation| Some(violation.reason) != spared);
+        let texts: Vec<String> = counted.map(ToString::to_string).collect();
         (!texts.is_empty()).then(|| format!("PodSecurity \"{standard}\": {}", texts.join(", ")))
     };
-    let refuse = violated(policy.enforce).map(|what| format!("violates {what}"));
-    let would = |standard| violated(standard).map(|what| format!("would violate {what}")).into_iter().collect();
+    let refuse = violated(policy.enforce, spared).map(|what| format!("violates {what}"));
+    let would = |standard| violated(standard, None).map(|what| format!("would violate {what}")).into_iter().collect();
     let warnings = if refuse.is_some() { Vec::new() } else { would(policy.warn) };
     Outcome { refuse, warnings, audit: would(policy.audit) }
 }
@@ -94,13 +100,7 @@ pub fn decide(policy: &Policy, pod: &Pod) -> Outcome {
 /// such calls is newer than some stored pods and workloads, and must not stop their updates or their next pods.
 #[must_use]
 pub fn decide_with_stored(policy: &Policy, pod: &Pod, stored: &BTreeSet<HostCall>) -> Outcome {
-    let mut policy = *policy;
-    let calls = host_calls(pod.spec());
-    if !calls.is_empty() && calls.is_subset(stored) {
-        // That rule is all that this version lacks.
-        policy.enforce.version = Version::Minor(policy.enforce.version.minor().min(hosts::SINCE - 1));
-    }
-    decide(&policy, pod)
+    decide_without(policy, pod, host_calls(pod.spec()).is_subset(stored).then_some(hosts::REASON))
 }
 
 /// The reason to refuse a workload whose pods would make calls to other hosts that are not in `stored`.

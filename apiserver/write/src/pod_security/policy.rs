@@ -6,7 +6,7 @@ use minipod_proto::problem::Problem;
 
 /// The minor version of Kubernetes whose rules this module implements. `latest` and all later versions mean this
 /// version.
-const NEWEST: u32 = 34;
+const NEWEST: u32 = 36;
 
 /// A level of the Pod Security Standards. A higher level is stricter.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]

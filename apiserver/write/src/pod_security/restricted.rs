@@ -1,20 +1,23 @@
 //! The rules that Kubernetes' Pod Security Standard `restricted` adds to `baseline`.
 //!
 //! Kubernetes exempts pods for Windows from some of these rules. minipod runs no such pods.
-//!
-//! Kubernetes' alpha feature `UserNamespacesPodSecurityStandards` exempts pods with `hostUsers: false` from the rules
-//! about users. That feature is off by default, and minipod does not have it.
 
 use std::collections::BTreeSet;
 
 use super::{
     Rule, Violation, baseline,
-    subject::{Container, Subject, named, plural, quoted, setters},
+    subject::{Container, OWN_USERS_SINCE, Subject, named, plural, quoted, setters},
 };
 
 pub(super) const RULES: &[Rule] = &[
     Rule { id: "allowPrivilegeEscalation", since: 8, replaces: None, check: privilege_escalation },
     Rule { id: "capabilities_restricted", since: 22, replaces: Some("capabilities_baseline"), check: capabilities },
+    Rule {
+        id: "procMount_restricted",
+        since: OWN_USERS_SINCE,
+        replaces: Some("procMount"),
+        check: baseline::proc_mount,
+    },
     Rule { id: "restrictedVolumes", since: 0, replaces: Some("hostPathVolumes"), check: volumes },
     Rule { id: "runAsNonRoot", since: 0, replaces: None, check: run_as_non_root },
     Rule { id: "runAsUser", since: 23, replaces: None, check: run_as_user },
@@ -77,6 +80,9 @@ fn volumes(pod: &Subject) -> Option<Violation> {
 }
 
 fn run_as_non_root(pod: &Subject) -> Option<Violation> {
+    if pod.is_relaxed() {
+        return None;
+    }
     let reason = "runAsNonRoot != true";
     let of_pod = pod.context().and_then(|context| context.run_as_non_root);
     let containers_set_to = |wanted: Option<bool>| {
@@ -98,7 +104,7 @@ fn run_as_user(pod: &Subject) -> Option<Violation> {
     let is_root = |container: &Container| container.context.is_some_and(|context| context.run_as_user == Some(0));
     let of_pod = pod.context().is_some_and(|context| context.run_as_user == Some(0));
     let setters = setters(of_pod, &pod.containers_with(is_root));
-    (!setters.is_empty()).then(|| Violation {
+    (!setters.is_empty() && !pod.is_relaxed()).then(|| Violation {
         reason: "runAsUser=0",
         detail: format!("{} must not set runAsUser=0", setters.join(" and ")),
     })

@@ -4,6 +4,9 @@ use std::collections::BTreeSet;
 
 use minipod_proto::v1::{ContainerPort, Lifecycle, ObjectMeta, PodSecurityContext, PodSpec, Probe, SecurityContext};
 
+/// The first minor version that relaxes rules for pods with a user namespace (KEP-127).
+pub(super) const OWN_USERS_SINCE: u32 = 35;
+
 /// A pod, or the template of pods, and the version whose rules apply.
 pub(super) struct Subject<'a> {
     pub(super) metadata: &'a ObjectMeta,
@@ -15,6 +18,12 @@ pub(super) struct Subject<'a> {
 impl<'a> Subject<'a> {
     pub(super) fn context(&self) -> Option<&'a PodSecurityContext> {
         self.spec.security_context.as_ref()
+    }
+
+    /// Whether the pod has a user namespace, and the version takes that into account. The root of such a pod has no
+    /// rights on the node.
+    pub(super) fn is_relaxed(&self) -> bool {
+        self.minor >= OWN_USERS_SINCE && self.spec.has_own_users()
     }
 
     /// The names of the containers for which `is_bad` returns true.

@@ -444,11 +444,53 @@ fn seccomp_profiles_in_restricted() {
 }
 
 #[test]
+fn host_processes() {
+    let options = |value: bool| json!({"windowsOptions": {"hostProcess": value}});
+    let mut both = contexts(&[options(false), options(true)]);
+    both["securityContext"] = options(true);
+    check(
+        "windowsHostProcess",
+        &[json!({"securityContext": options(false)}), contexts(&[json!({"windowsOptions": {}}), options(false)])],
+        &[(both, "hostProcess (pod and container 'b' must not set securityContext.windowsOptions.hostProcess=true)")],
+    );
+}
+
+#[test]
+fn a_user_namespace_relaxes_rules_since_version_35() {
+    let of_root = "procMount, runAsNonRoot != true, runAsUser=0";
+    for (standard, host_users, wanted) in [
+        ("enforce=baseline", false, ""),
+        ("enforce=baseline enforce-version=v1.35", false, ""),
+        ("enforce=baseline enforce-version=v1.34", false, "procMount"),
+        ("enforce=baseline", true, "procMount"),
+        ("enforce=restricted", false, "procMount"),
+        ("enforce=restricted enforce-version=v1.34", false, of_root),
+        ("enforce=restricted", true, of_root),
+    ] {
+        let mut spec = contexts(&[json!({
+            "allowPrivilegeEscalation": false, "capabilities": {"drop": ["ALL"]},
+            "seccompProfile": {"type": "RuntimeDefault"}, "runAsUser": 0, "procMount": "Unmasked",
+        })]);
+        spec["hostUsers"] = host_users.into();
+        let (policy, _) = Policy::of(&labels(standard), Level::Privileged);
+        let found = evaluate(policy.enforce.level, policy.enforce.version, &ObjectMeta::default(), pod(&spec).spec());
+        let found: Vec<&str> = found.iter().map(|violation| violation.reason).collect();
+        assert_eq!(found.join(", "), wanted, "{standard}, hostUsers: {host_users}");
+
+        // A stored call to another host changes no other rule.
+        spec["containers"][0]["livenessProbe"] = json!({"tcpSocket": {"host": "h", "port": 1}});
+        let calling = pod(&spec);
+        let outcome = decide_with_stored(&policy, &calling, &host_calls(calling.spec()));
+        assert_eq!(outcome.refuse.is_none(), wanted.is_empty(), "{standard}: {outcome:?}");
+    }
+}
+
+#[test]
 fn rules_see_containers_of_all_kinds() {
     let bad = json!({
         "privileged": true, "procMount": "Unmasked", "runAsUser": 0, "runAsNonRoot": false,
         "capabilities": {"add": ["X"]}, "allowPrivilegeEscalation": true, "seccompProfile": {"type": "X"},
-        "appArmorProfile": {"type": "X"}, "seLinuxOptions": {"type": "X"},
+        "appArmorProfile": {"type": "X"}, "seLinuxOptions": {"type": "X"}, "windowsOptions": {"hostProcess": true},
     });
     for list in ["initContainers", "containers", "ephemeralContainers"] {
         let mut container = json!({"name": "it", "securityContext": bad});
