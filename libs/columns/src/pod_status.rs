@@ -130,6 +130,7 @@ fn delays_app(pod: &Pod, helper: &PodHelper) -> bool {
 
 fn app_containers(pod: &Pod, summary: &mut Summary) {
     let mut running = false;
+    let mut failure = None;
     // The first container's state has priority, so it is written last.
     for status in pod.status().container_statuses.iter().rev() {
         summary.restarts += i64::from(status.restart_count);
@@ -140,14 +141,22 @@ fn app_containers(pod: &Pod, summary: &mut Summary) {
             reason.clone_into(&mut summary.status);
         } else if let Some(ended) = terminated {
             summary.status = end_word(&ended);
+            if ended.exit_code != 0 {
+                failure = Some(summary.status.clone());
+            }
         } else if status.ready && runs.is_some() {
             running = true;
             summary.ready += 1;
         }
     }
-    // One container has completed, but another still runs, so the pod must not show `Completed`.
-    if running && summary.status == "Completed" {
-        summary.status = if pod.condition_true("Ready") { "Running" } else { "NotReady" }.to_owned();
+    // One container has completed. If another has failed or still runs, the pod must not show `Completed`.
+    if summary.status == "Completed" {
+        match failure {
+            _ if running && pod.condition_true("Ready") => summary.status = "Running".to_owned(),
+            Some(failure) => summary.status = failure,
+            None if running => summary.status = "NotReady".to_owned(),
+            None => {}
+        }
     }
 }
 
@@ -214,6 +223,8 @@ mod tests {
         phase=Succeeded Initialized app:end=0/Completed                     | 0/1 Completed 0
         phase=Succeeded Initialized ~init:end=0/Completed app:end=0/Completed | 0/2 Completed 0
         phase=Failed Initialized app:end=3/Error                            | 0/1 Error 0
+        phase=Failed Initialized app:end=0/Completed app:end=137/OOMKilled app:end=1/Error | 0/3 OOMKilled 0
+        phase=Running Initialized app:end=0/Completed app:end=1/Error app:ready            | 1/3 Error 0
         phase=Failed reason=Evicted                                         | 0/0 Evicted 0
         phase=Failed reason=Evicted app:end=137/Error*9                     | 0/1 Evicted 0
         phase=Running Initialized deleted Ready app:ready                   | 1/1 Terminating 0
@@ -317,7 +328,7 @@ mod tests {
     #[test]
     fn the_table_of_states() {
         let lines: Vec<&str> = TABLE.lines().map(str::trim).filter(|line| !line.is_empty()).collect();
-        assert_eq!(lines.len(), 41);
+        assert_eq!(lines.len(), 43);
         for line in lines {
             let (text, expected) = line.split_once('|').unwrap();
             let summary = summary(&pod(text));
