@@ -343,8 +343,19 @@ pub fn of_call(call: &Call) -> Right {
             selected(verb, kind.name(), namespace, &call.field_selector())
         }
         (Some(kind), _) | (_, Some(kind)) => of_kind(verb, kind.name(), subresource, namespace, name),
-        (None, None) => Right { subresource, namespace, name, ..Right::new(verb, call.group(), &call.resource) },
+        (None, None) => {
+            let can_select = name.is_empty() && matches!(verb, "list" | "watch");
+            let name = if can_select { selected_name(&call.field_selector()).unwrap_or_default() } else { name };
+            Right { subresource, namespace, name, ..Right::new(verb, call.group(), &call.resource) }
+        }
     }
+}
+
+/// The one name that a field selector allows, for a kind whose other selectable fields are not known here.
+fn selected_name(fields: &str) -> Option<String> {
+    let name_in = |text: &str| FieldSelector::parse(Kind::Custom, text).ok()?.exact("metadata.name").map(str::to_owned);
+    // After a backslash, a comma is part of a value.
+    if fields.contains('\\') { name_in(fields) } else { fields.split(',').find_map(name_in) }
 }
 
 /// The rights to create a join token. A token lets its holder log in as a scheduler or an API server, so the creator
@@ -512,6 +523,31 @@ mod tests {
         let backup = BackupName { namespace: "a".into(), name: "one".into(), ..BackupName::default() };
         assert_eq!(read("/minipod.v1.BackupCare/Prune", backup.encode_to_vec()), ["delete minipod.dev/backups in a"]);
         assert_eq!(read("/minipod.v1.BackupCare/Verify", Vec::new()), ["delete minipod.dev/clusterbackups in "]);
+    }
+
+    #[test]
+    fn a_selector_for_one_name_needs_only_the_right_for_that_name() {
+        let things = "/apis/example.com/v1/namespaces/a/things?";
+        let events = "/apis/events.k8s.io/v1/namespaces/a/events?";
+        for (method, path, fields, wanted) in [
+            ("GET", "/api/v1/namespaces/a/secrets?", "metadata.name=x", "list secrets in a x"),
+            ("GET", things, "metadata.name%3Dx", "list example.com/things in a x"),
+            ("GET", "/apis/example.com/v1/things?watch=1&", "metadata.name==x", "watch example.com/things in  x"),
+            ("GET", things, "spec.color=red,metadata.name=x", "list example.com/things in a x"),
+            ("GET", things, "metadata.name=x%5C,y", "list example.com/things in a x,y"),
+            ("GET", events, "metadata.name=x", "list events.k8s.io/events in a x"),
+            // These select more than the object x, or another one.
+            ("GET", things, "metadata.name!=x", "list example.com/things in a"),
+            ("GET", things, "spec.color=x", "list example.com/things in a"),
+            ("GET", things, "spec.color!=r%5C,metadata.name=x", "list example.com/things in a"),
+            ("GET", "/apis/example.com/v1/things/y?", "metadata.name=x", "get example.com/things in  y"),
+            ("GET", "/apis/example.com/v1/watch/things/y?", "metadata.name=x", "watch example.com/things in  y"),
+            ("DELETE", things, "metadata.name=x", "deletecollection example.com/things in a"),
+        ] {
+            let uri = format!("{path}fieldSelector={fields}");
+            let call = Call::parse(&method.parse().expect("a method"), &uri.parse().expect("a URI")).expect("a call");
+            assert_eq!(shown(&of_call(&call)), wanted, "{method} {uri}");
+        }
     }
 
     fn shown(right: &Right) -> String {

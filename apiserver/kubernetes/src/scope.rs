@@ -60,8 +60,7 @@ impl RequestScope {
     pub fn filter(&self, call: &Call) -> Result<Filter, ApiError> {
         let mut fields = call.field_selector();
         if let ApiResource::EventsV1 = self.resource {
-            fields =
-                fields.replace("regarding.", "involvedObject.").replace("reportingController", "reportingComponent");
+            fields = with_fields_of_core_events(&fields);
         }
         let fields = match self.resource.custom_schema() {
             Some(version) => {
@@ -115,5 +114,36 @@ impl RequestScope {
             }
         }
         Ok(object)
+    }
+}
+
+/// Gives the fields in a selector of `events.k8s.io` the names that they have in the core group. The values stay,
+/// because a role may allow only one name.
+fn with_fields_of_core_events(selector: &str) -> String {
+    let rename = |term: &str| match term.split_once('=') {
+        // With a backslash before the `=`, this is the rest of a value that has a comma.
+        Some((field, value)) if !field.contains('\\') => {
+            let field = field.replace("regarding.", "involvedObject.");
+            format!("{}={value}", field.replace("reportingController", "reportingComponent"))
+        }
+        _ => term.to_owned(),
+    };
+    selector.split(',').map(rename).collect::<Vec<_>>().join(",")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_the_fields_of_a_selector_for_events_are_renamed() {
+        for (given, wanted) in [
+            ("", ""),
+            ("regarding.name=a,reportingController!=b", "involvedObject.name=a,reportingComponent!=b"),
+            ("metadata.name=regarding.1", "metadata.name=regarding.1"),
+            (r"reason=a\,regarding.b\=c", r"reason=a\,regarding.b\=c"),
+        ] {
+            assert_eq!(with_fields_of_core_events(given), wanted);
+        }
     }
 }
