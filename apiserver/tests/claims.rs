@@ -319,6 +319,33 @@ async fn a_claim_is_had_by_a_gang_as_a_whole_and_goes_with_its_last_pod() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_deleted_claim_without_its_protection_goes_when_its_pod_has_finished() {
+    let cluster = Cluster::start().await;
+    let server = &cluster.server;
+    register(server, node("a", "4", "4Gi", "20")).await;
+    server.objects().await.create(create(claim("data"))).await.expect("created");
+    let user = create_pod(server, user_of("user", &["data".into()])).await;
+    assert_eq!(bind(server, vec![item(&user, "a")], Mode::Each).await, [(Code::Bound, String::new())]);
+    server.objects().await.delete(delete("PersistentVolumeClaim", "default", "data")).await.expect("marked");
+    let patch = |kind: &str, name: &str, merge_patch: &str| PatchRequest {
+        kind: kind.into(),
+        namespace: "default".into(),
+        name: name.into(),
+        merge_patch: merge_patch.as_bytes().to_vec().into(),
+        status: kind == "Pod",
+    };
+    let unprotect = patch("PersistentVolumeClaim", "data", r#"{"metadata":{"finalizers":null}}"#);
+    server.objects().await.patch(unprotect).await.expect("unprotected");
+    // The node is deleted, so the claim does not wait for an agent.
+    server.objects().await.delete(delete("Node", "", "a")).await.expect("gone");
+    server.objects().await.list(list("Node")).await.expect("listed");
+    assert!(read(server, "data").await.is_ok(), "the pod has not finished");
+    server.objects().await.patch(patch("Pod", "user", r#"{"status":{"phase":"Succeeded"}}"#)).await.expect("ended");
+    until_gone(server, "PersistentVolumeClaim", "default", "data").await;
+    server.objects().await.get(get("Pod", "default", "user")).await.expect("the pod stays");
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_claim_that_is_let_go_still_waits_for_its_data() {
     let cluster = Cluster::start().await;
     let server = &cluster.server;

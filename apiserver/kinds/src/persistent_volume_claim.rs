@@ -2,7 +2,7 @@
 
 use minipod_kube_schema::RuleError;
 use minipod_proto::{Resource, claim_data, claims, problem::Problem, v1::PersistentVolumeClaim as Claim};
-use minipod_volume_binding::SELECTED_FOR;
+use minipod_volume_binding::{SELECTED_FOR, removal::UNPROTECTED};
 
 use crate::{
     KindFacts, MetadataField, Subresource, WriteContext,
@@ -55,8 +55,13 @@ impl Strategy for ClaimStrategy {
         }
         new.status.clone_from(&old.status);
         keep_place(old, new);
-        if old.meta().finalizers.iter().any(|finalizer| finalizer == claims::PROTECTION) {
+        let is_protected = |claim: &Claim| claim.meta().finalizers.iter().any(|name| name == claims::PROTECTION);
+        if is_protected(old) {
             protect(new.meta_mut(), claims::PROTECTION);
+            // Only a deleted claim can lose the finalizer.
+            if !is_protected(new) {
+                new.meta_mut().annotations.insert(UNPROTECTED.to_owned(), "true".to_owned());
+            }
         }
     }
 

@@ -16,7 +16,7 @@ use minipod_decisions::users;
 use minipod_proto::{
     Kind, Resource, claims,
     references::Reference,
-    v1::{ClaimRemoveRequest, Object, ObjectMeta, PersistentVolumeClaim, Pod, open_stream::Request},
+    v1::{ClaimRemoveRequest, Object, ObjectMeta, PersistentVolumeClaim, open_stream::Request},
 };
 
 use crate::controller_manager::{Controller, ObjectChange, TaskOutcome, TaskQueue};
@@ -53,9 +53,7 @@ impl Controller for ClaimRemovalController {
         if change.kind == Kind::PersistentVolumeClaim {
             return queue.extend(change.last.outline.is_terminating.then(|| change.last.key.clone()));
         }
-        // Only the deletion of a pod frees its claims.
-        let leaves = change.after.is_none() || change.last.outline.is_terminating;
-        for reference in change.last.outline.references.iter().filter(|_| leaves) {
+        for reference in &change.last.outline.references {
             if let Reference::Claim(name) = reference {
                 let key = format!("{}/{name}", change.last.namespace());
                 queue.extend(self.deleted_claim(&key).map(|_| key));
@@ -79,21 +77,12 @@ impl Controller for ClaimRemovalController {
     }
 }
 
-/// Whether a pod that is bound to a node uses the deleted claim. Unbound pods do not count: the transaction that binds
-/// a pod fails once its claim is marked. The cache shows that mark, so it also shows every pod that was bound before.
+/// Whether a pod keeps the deleted claim. The cache shows the claim's mark, so it also shows every pod that was bound
+/// before.
 fn has_pod(registry: &Registry, claim: &PersistentVolumeClaim) -> bool {
     let (key, index) = (claim.key(), registry.storage_index());
     let mut pods = index.keys(StorageQuery::PodsOfClaim, &key).filter_map(|pod| registry.cache.get(Kind::Pod, pod));
-    pods.any(|entry| entry.object.as_pod().is_some_and(|pod| pod.node_name().is_some() && holds(pod, claim)))
-}
-
-fn holds(pod: &Pod, claim: &PersistentVolumeClaim) -> bool {
-    if claims::is_ephemeral(pod, claim.name()) {
-        // After a deletion in the foreground, the pod stays until its claim is gone.
-        let has_ended = pod.meta().deletion_grace_period_seconds == Some(0);
-        return !has_ended && claims::check_owner(pod, claim).is_ok();
-    }
-    claims::of_pod(pod).contains(claim.name())
+    pods.any(|entry| entry.object.as_pod().is_some_and(|pod| volumes::keeps_claim(pod, claim)))
 }
 
 /// Whether a finalizer of somebody else keeps the claim. The protection finalizer stands for this task.

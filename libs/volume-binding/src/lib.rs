@@ -5,6 +5,7 @@
 //! |---|---|
 //! | [`volume`] | which claim a PersistentVolume fits |
 //! | [`class`] | which StorageClass makes directories |
+//! | [`removal`] | which pods keep a deleted claim |
 //! | `driver` | the limits and the free space of a CSI driver |
 //! | `inventory` | all such objects of a cluster |
 //! | `index` | the keys of the objects that belong together |
@@ -16,6 +17,7 @@ mod driver;
 mod fit;
 mod index;
 mod inventory;
+pub mod removal;
 #[cfg(test)]
 mod tests;
 pub mod volume;

@@ -98,6 +98,11 @@ async fn explain_workload(connection: &Connection, word: &str) -> Result<(), Cli
         let mut lines = super::why_claims::of_claim(connection, claim).await;
         let stopped = sleepers::stand_ins(connection, &connection.namespace, &[]).await;
         lines.extend(claim_data::users(claim, &stopped).iter().map(|user| format!("  used by {user}")));
+        if object.meta().deletion_timestamp.is_some() {
+            // A user who may not list the pods still gets the other facts.
+            let pods = connection.client.list::<Pod>(&Query::namespace(&connection.namespace)).await;
+            lines.extend(why_held::claim_deletion(claim, &pods.map(|list| list.items).unwrap_or_default()));
+        }
         return print_lines(&lines);
     }
     if let Some(found) = objects::sidecar(&object)? {

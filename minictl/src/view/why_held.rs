@@ -2,8 +2,9 @@
 //! back, and a StatefulSet whose update stands still.
 
 use minipod_api_types::{PodManagementPolicy, StatefulSet, StatusCondition, UpdateStrategyType, dormant};
-use minipod_proto::v1::{Event, Object, Pod, object};
-use minipod_proto::{Kind, Resource};
+use minipod_proto::v1::{Event, Object, PersistentVolumeClaim, Pod, object};
+use minipod_proto::{Kind, Resource, claims};
+use minipod_volume_binding::removal;
 
 use super::columns;
 use crate::fields;
@@ -45,6 +46,19 @@ pub fn deletion(kind: Kind, object: &Object) -> Vec<String> {
         lines.push("  the pods go first, and the other objects wait for them".into());
         lines.push(format!("more: minictl get pods -n {name}"));
     }
+    lines
+}
+
+/// Says what a deleted claim waits for. `pods` are those of its namespace. Empty if the claim is not deleted.
+pub fn claim_deletion(claim: &PersistentVolumeClaim, pods: &[Pod]) -> Vec<String> {
+    let Some(since) = claim.meta().deletion_timestamp else { return Vec::new() };
+    let mut lines = vec![format!("  it is being deleted since {since}")];
+    lines.extend(pods.iter().filter(|pod| removal::keeps_claim(pod, claim)).map(|pod| {
+        let state = if pod.is_terminal() { ", which has finished" } else { "" };
+        format!("  it waits for the deletion of pod {}{state}", pod.name())
+    }));
+    let foreign = claim.meta().finalizers.iter().filter(|name| *name != claims::PROTECTION);
+    lines.extend(foreign.map(|name| format!("  it waits for the finalizer {name}")));
     lines
 }
 
@@ -118,6 +132,28 @@ mod tests {
         let metadata = json!({"name": "a", "deletionTimestamp": "2030-01-01T00:00:00Z", "annotations": {"minipod.dev/enforced": "true"}});
         let lines = deletion_of(&json!({"metadata": metadata, "spec": {"finalizers": ["example.com/b"]}}));
         assert!(lines[1].contains("example.com/b") && lines[2].contains("/namespaces/a/finalize"), "{lines:?}");
+    }
+
+    #[test]
+    fn a_deleted_claim_names_its_pods_and_finalizers() {
+        let pod = |name: &str, claim: &str| {
+            let volumes = json!([{"name": "v", "persistentVolumeClaim": {"claimName": claim}}]);
+            let spec = json!({"nodeName": "a", "volumes": volumes});
+            let pod = json!({"metadata": {"name": name}, "spec": spec, "status": {"phase": "Succeeded"}});
+            Object::from_json(Kind::Pod, pod).expect("an object").as_pod().expect("a pod").clone()
+        };
+        let pods = [pod("build", "data"), pod("other", "cache")];
+        let mut claim = PersistentVolumeClaim::default();
+        claim.meta_mut().name = "data".into();
+        claim.meta_mut().finalizers = vec![claims::PROTECTION.into(), "example.com/b".into()];
+        assert_eq!(claim_deletion(&claim, &pods), [""; 0]);
+        claim.meta_mut().deletion_timestamp = Some(Time::from_unix(0, 0));
+        let want = [
+            "  it is being deleted since 1970-01-01T00:00:00Z",
+            "  it waits for the deletion of pod build, which has finished",
+            "  it waits for the finalizer example.com/b",
+        ];
+        assert_eq!(claim_deletion(&claim, &pods), want);
     }
 
     #[test]

@@ -1,0 +1,59 @@
+//! Decides which pods keep a claim that a user has deleted.
+
+use minipod_proto::v1::{PersistentVolumeClaim, Pod};
+use minipod_proto::{Resource, claims};
+
+/// Annotation of a deleted claim: a client has removed the finalizer [`claims::PROTECTION`]. The lack of the finalizer
+/// does not show that, because the claims of earlier releases never had it.
+pub const UNPROTECTED: &str = "minipod.dev/unprotected";
+
+/// Whether the pod keeps the deleted claim. A pod without a node does not: the transaction that binds a pod fails once
+/// its claim is marked. A finished pod does until a client removes the protection, as programs do that keep finished
+/// pods for their logs.
+#[must_use]
+pub fn keeps_claim(pod: &Pod, claim: &PersistentVolumeClaim) -> bool {
+    let meta = claim.meta();
+    let is_unprotected =
+        meta.annotations.contains_key(UNPROTECTED) && !meta.finalizers.iter().any(|name| name == claims::PROTECTION);
+    if pod.node_name().is_none() || (is_unprotected && pod.is_terminal()) {
+        return false;
+    }
+    if claims::is_ephemeral(pod, claim.name()) {
+        // After a deletion in the foreground, the pod stays until its claim is gone.
+        let has_ended = pod.meta().deletion_grace_period_seconds == Some(0);
+        return !has_ended && claims::check_owner(pod, claim).is_ok();
+    }
+    claims::of_pod(pod).contains(claim.name())
+}
+
+#[cfg(test)]
+mod tests {
+    use minipod_proto::v1::{PersistentVolumeClaimVolumeSource, Volume};
+
+    use super::*;
+
+    #[test]
+    fn a_finished_pod_keeps_a_claim_until_a_client_removes_the_protection() {
+        for (node, phase, has_finalizer, is_marked, keeps) in [
+            ("a", "Succeeded", true, false, true),
+            ("a", "Succeeded", true, true, true),
+            ("a", "Succeeded", false, false, true),
+            ("a", "Succeeded", false, true, false),
+            ("a", "Failed", false, true, false),
+            ("a", "Running", false, true, true),
+            ("", "Pending", true, false, false),
+        ] {
+            let mut claim = PersistentVolumeClaim::default();
+            let meta = claim.meta_mut();
+            meta.name = "data".into();
+            meta.finalizers.extend(has_finalizer.then(|| claims::PROTECTION.to_owned()));
+            meta.annotations.extend(is_marked.then(|| (UNPROTECTED.to_owned(), "true".to_owned())));
+            let source = PersistentVolumeClaimVolumeSource { claim_name: "data".into(), read_only: false };
+            let mut pod = Pod::default();
+            pod.spec_mut().volumes.push(Volume { persistent_volume_claim: Some(source), ..Volume::default() });
+            pod.spec_mut().node_name = node.into();
+            pod.status_mut().phase = phase.into();
+            assert_eq!(keeps_claim(&pod, &claim), keeps, "{node} {phase} {has_finalizer} {is_marked}");
+        }
+    }
+}
