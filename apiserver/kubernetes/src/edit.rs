@@ -157,14 +157,9 @@ impl<'a> Apply<'a> {
         let mut meta = fields["metadata"].as_object().cloned().unwrap_or_default();
         meta.swap_remove("managedFields");
         meta.entry("name").or_insert_with(|| call.name.as_str().into());
-        // As in Kubernetes, the apply of a custom status owns the metadata that it names, although it writes none.
-        let owned_metadata = scope.resource.custom().map(|_| meta.clone());
         fields["metadata"] = meta.into();
         let subresource = Subresource::from_name(call.subresource);
         managed_fields::keep_writable(&mut fields, resource.kind(), subresource, resource.custom_schema());
-        if let Some(metadata) = owned_metadata {
-            fields["metadata"] = metadata.into();
-        }
         if let Some(version) = scope.resource.custom_schema() {
             ApiError::unless_valid(decodable::null_scalars(&version.schema, &fields))?;
         }

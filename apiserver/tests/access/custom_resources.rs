@@ -56,3 +56,21 @@ async fn a_field_selector_sees_the_objects_as_the_client_gets_them() {
     let last = admin.expect(&format!("{red}&watch=1&timeoutSeconds=1&resourceVersion={since}"), "{}", 200).await;
     assert!(last["type"] == "DELETED" && last["object"]["color"] == "red", "{last}");
 }
+
+#[tokio::test]
+async fn the_apply_of_a_status_owns_no_metadata() {
+    const BALL: &str = "/apis/example.com/v1/balls/a";
+    let secure = Secure::start().await;
+    let admin = User::with_role(&secure, "cluster-admin", "").await;
+    let versions = "versions: [{name: v1, served: true, storage: true, subresources: {status: {}}, \
+                    schema: {openAPIV3Schema: {type: object, x-kubernetes-preserve-unknown-fields: true}}}]";
+    define(&admin, "balls", versions).await;
+    let ball = |color: &str| {
+        let metadata = format!("{{name: a, labels: {{color: {color}}}}}");
+        format!("{{apiVersion: example.com/v1, kind: Ball, metadata: {metadata}, status: {{phase: Flying}}}}")
+    };
+    admin.expect(&format!("APPLY {BALL}?fieldManager=user"), &ball("red"), 201).await;
+    let shown = admin.expect(&format!("APPLY {BALL}/status?fieldManager=operator"), &ball("blue"), 200).await;
+    assert!(shown["metadata"]["labels"]["color"] == "red" && shown["status"]["phase"] == "Flying", "{shown}");
+    admin.expect(&format!("APPLY {BALL}?fieldManager=user"), &ball("green"), 200).await;
+}
