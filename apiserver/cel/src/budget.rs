@@ -5,7 +5,10 @@ use std::{
     time::{Duration, Instant},
 };
 
-/// Time limit for all expressions of one [`Run`](crate::Run).
+use nix::time::{ClockId, clock_gettime};
+
+/// Limit of CPU time for all expressions of one [`Run`](crate::Run). Waiting does not count, because a busy machine
+/// must not make a valid object invalid.
 pub const TIME_LIMIT: Duration = Duration::from_secs(1);
 /// The bytes that a run may copy in all: far more than the rules of the largest object need.
 const MAX_BYTES: usize = 256 << 20;
@@ -14,15 +17,23 @@ const EXCEEDED: &str = "cost limit exceeded: call cost exceeds limit";
 /// The bytes that one element of a list or a map counts for.
 pub(crate) const ELEMENT_BYTES: usize = 32;
 
-/// The time and the bytes that a run has left.
+/// The time and the bytes that a run has left. It belongs to the thread that has made it.
 pub(crate) struct Budget {
-    deadline: Instant,
+    /// The thread's CPU time at which the budget is used up.
+    cpu_deadline: Duration,
+    /// The earliest moment at which that can be. Reading the CPU time takes a system call, so it waits until then.
+    next_look: Cell<Instant>,
     spent_bytes: Cell<usize>,
 }
 
 impl Budget {
     pub(crate) fn new() -> Budget {
-        Budget { deadline: Instant::now() + TIME_LIMIT, spent_bytes: Cell::new(0) }
+        Budget::with_time(TIME_LIMIT)
+    }
+
+    fn with_time(limit: Duration) -> Budget {
+        let cpu_deadline = cpu_time().unwrap_or_default() + limit;
+        Budget { cpu_deadline, next_look: Cell::new(Instant::now() + limit), spent_bytes: Cell::new(0) }
     }
 
     /// Fails if the budget is used up. All later calls then fail too.
@@ -30,8 +41,12 @@ impl Budget {
         if self.spent_bytes.get() > MAX_BYTES {
             return Err(format!("{EXCEEDED}: the rules take more than {} MiB", MAX_BYTES >> 20));
         }
-        if Instant::now() > self.deadline {
-            return Err(format!("{EXCEEDED}: the rules take more than {TIME_LIMIT:?}"));
+        let now = Instant::now();
+        if now > self.next_look.get() {
+            let Some(left) = cpu_time().and_then(|used| self.cpu_deadline.checked_sub(used)) else {
+                return Err(format!("{EXCEEDED}: the rules take more than {TIME_LIMIT:?}"));
+            };
+            self.next_look.set(now + left);
         }
         Ok(())
     }
@@ -40,5 +55,31 @@ impl Budget {
     pub(crate) fn spend(&self, bytes: usize) -> Result<(), String> {
         self.spent_bytes.set(self.spent_bytes.get().saturating_add(bytes));
         self.check()
+    }
+}
+
+/// The CPU time that this thread has used.
+fn cpu_time() -> Option<Duration> {
+    clock_gettime(ClockId::CLOCK_THREAD_CPUTIME_ID).ok().map(Duration::from)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn work_uses_up_the_time_and_waiting_does_not() {
+        let limit = Duration::from_millis(30);
+        let start = cpu_time().expect("a clock");
+        let budget = Budget::with_time(limit);
+        std::thread::sleep(2 * limit);
+        assert_eq!(budget.check(), Ok(()));
+
+        let used = || cpu_time().expect("a clock").saturating_sub(start);
+        while budget.check().is_ok() {
+            assert!(used() < 20 * limit, "the budget has no end");
+        }
+        assert!(used() >= limit);
+        assert!(budget.check().is_err_and(|error| error.contains("take more than")));
     }
 }
