@@ -63,7 +63,13 @@ pub(super) fn prepare() -> Result<(), LocalError> {
 
 /// It is not in the home directory, because many users of CI jobs have none.
 fn private_dir() -> Option<PathBuf> {
-    (!is_root()).then(|| std::env::temp_dir().join(format!("minipod-{}", rustix::process::geteuid().as_raw())))
+    (!is_root()).then(|| dir_of_user(&std::env::temp_dir(), rustix::process::geteuid().as_raw()))
+}
+
+/// An empty or relative `TMPDIR` does not count, because `KUBECONFIG` and `down` must work from any directory.
+fn dir_of_user(temporary: &Path, user: u32) -> PathBuf {
+    let top = if temporary.is_absolute() { temporary } else { Path::new("/tmp") };
+    top.join(format!("minipod-{user}"))
 }
 
 fn make_private(dir: &Path) -> Result<(), LocalError> {
@@ -91,6 +97,13 @@ mod tests {
     use std::os::unix::fs::{PermissionsExt as _, chown, symlink};
 
     use super::*;
+
+    #[test]
+    fn a_users_directory_does_not_depend_on_the_working_directory() {
+        for (temporary, want) in [("/job/t", "/job/t/minipod-7"), ("", "/tmp/minipod-7"), ("t", "/tmp/minipod-7")] {
+            assert_eq!(dir_of_user(Path::new(temporary), 7), Path::new(want), "{temporary:?}");
+        }
+    }
 
     #[test]
     fn a_directory_that_others_control_is_refused() {
