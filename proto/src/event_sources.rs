@@ -40,8 +40,10 @@ impl Reporter {
     pub fn name(self, kind: Kind, reason: &str) -> &'static str {
         match (self, kind, reason) {
             (Reporter::Agent, ..)
-            | (_, Kind::Node, images::REMOVED | node_loss::SHUTDOWN | "DriverRefused")
-            | (_, Kind::Pod | Kind::PersistentVolumeClaim, "FileSystemResizeSuccessful" | "VolumeResizeFailed") => {
+            | (Reporter::ApiServer, Kind::Node, images::REMOVED | node_loss::SHUTDOWN | "DriverRefused") => KUBELET,
+            (Reporter::ApiServer, Kind::Pod, _) | (Reporter::Controllers, Kind::PersistentVolumeClaim, _)
+                if matches!(reason, "FileSystemResizeSuccessful" | "VolumeResizeFailed") =>
+            {
                 KUBELET
             }
             (Reporter::Scheduler, ..) => defaults::SCHEDULER,
