@@ -2,7 +2,7 @@
 //!
 //! The ServiceCIDR [`DEFAULT_SERVICE_CIDR`] only shows the cluster's setting. All others are *further ranges*.
 
-use std::net::Ipv4Addr;
+use std::{collections::BTreeSet, net::Ipv4Addr};
 
 use minipod_api_types::{
     Service, ServiceCIDR, TypedObject,
@@ -56,6 +56,21 @@ pub fn further_ranges(view: &dyn ClusterView, pods: Ipv4Net) -> Vec<FurtherRange
         Some(FurtherRange { name: stored.name().to_owned(), network: network_of(&stored, pods).ok()?, is_terminating })
     });
     usable.collect()
+}
+
+/// The cluster IPs that Services have in further ranges. Such a range is not reserved as a whole.
+#[must_use]
+pub fn further_cluster_ips(view: &dyn ClusterView, pods: Ipv4Net) -> BTreeSet<Ipv4Addr> {
+    let ranges = further_ranges(view, pods);
+    if ranges.is_empty() {
+        return BTreeSet::new();
+    }
+    let all = view.list(Kind::Service, "").into_iter().filter_map(|service| cluster_ip(&service));
+    all.filter(|ip| ranges.iter().any(|range| range.network.contains(ip))).collect()
+}
+
+fn cluster_ip(service: &Object) -> Option<Ipv4Addr> {
+    service.content::<Service>()?.spec.cluster_ip.parse().ok()
 }
 
 fn is_further(meta: &ObjectMeta) -> bool {
@@ -124,9 +139,7 @@ pub fn next_step(name: &str, view: &dyn ClusterView, pods: Ipv4Net, services: Ip
 /// The key of a Service whose cluster IP is in `network`, and in none of the ranges that last.
 fn first_user(view: &dyn ClusterView, network: Ipv4Net, lasting: &[Ipv4Net]) -> Option<String> {
     let needs_it = |ip: Ipv4Addr| network.contains(&ip) && !lasting.iter().any(|other| other.contains(&ip));
-    let user = view.list(Kind::Service, "").into_iter().find(|object| {
-        object.content::<Service>().is_some_and(|service| service.spec.cluster_ip.parse().is_ok_and(needs_it))
-    });
+    let user = view.list(Kind::Service, "").into_iter().find(|service| cluster_ip(service).is_some_and(needs_it));
     user.map(|service| service.key())
 }
 
@@ -185,6 +198,16 @@ mod tests {
             assert!(found.contains(want), "{cidrs}: {found}");
             assert_eq!(further_ranges(&view, pods()).len(), usize::from(want == "1 True"), "{cidrs}");
         }
+    }
+
+    #[test]
+    fn only_the_used_addresses_of_a_further_range_are_taken() {
+        let mut view = Objects::default();
+        put(&mut view, Kind::ServiceCIDR, &format!("name: a, {MARK}"), "cidrs: [192.0.2.0/24]");
+        for (name, address) in [("a", "192.0.2.7"), ("b", "10.43.0.7"), ("c", "None")] {
+            put(&mut view, Kind::Service, &format!("namespace: n, name: {name}"), &format!("clusterIP: {address}"));
+        }
+        assert_eq!(further_cluster_ips(&view, pods()), [Ipv4Addr::new(192, 0, 2, 7)].into());
     }
 
     #[test]

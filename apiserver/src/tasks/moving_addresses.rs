@@ -13,7 +13,7 @@ use minipod_apiserver_storage::error::ApiError;
 use minipod_apiserver_write::{chain::WriteChain, registry::Verdict};
 use minipod_component_base::lock;
 use minipod_controllers::address_pool;
-use minipod_decisions::exposure;
+use minipod_decisions::{exposure, service_ranges::further_cluster_ips};
 use minipod_proto::{Kind, Resource, v1::MovingAddresses};
 use minipod_routing::pool::{self, Pool};
 use ring::hmac;
@@ -81,9 +81,10 @@ impl Controller for AddressController {
             return Ok(TaskOutcome::DONE);
         };
         let (settings, nodes) = (registry.settings.get(), cache.all(Kind::Node));
-        let of_nodes = own_addresses(&nodes, cache);
+        let mut taken = own_addresses(&nodes, cache);
+        taken.extend(further_cluster_ips(cache, settings.pods.addresses()));
         let is_usable =
-            |ip: Ipv4Addr| !of_nodes.contains(&ip) && !settings.pods.contains(ip) && !settings.services.contains(ip);
+            |ip: Ipv4Addr| !taken.contains(&ip) && !settings.pods.contains(ip) && !settings.services.contains(ip);
         let pool = exposure::pool_in(&stored, cache);
         let problems = problems(&pool, is_usable);
         let told = std::mem::replace(&mut *lock(&self.told), problems.clone());
