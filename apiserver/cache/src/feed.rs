@@ -83,7 +83,9 @@ async fn list(cache: &Cache, storage: &Storage) -> Result<(), StoreError> {
     let now = storage.revision().await?;
     // Only the first list reads an old revision. A later list follows a gap in the changes, which an older revision
     // would not close.
-    let start = if cache.revision() == 0 { first_revision(now, storage.last_writes(PREFIX).await?) } else { now };
+    let is_first = cache.read().revision == 0;
+    let start = if is_first { first_revision(now, storage.last_writes(PREFIX).await?) } else { now };
+    cache.write().replayed_until = now;
     match list_at(cache, storage, start).await {
         Err(StoreError::Compacted { .. }) => list_at(cache, storage, now).await,
         done => done,
@@ -113,10 +115,11 @@ async fn watch(cache: &Cache, storage: &Storage, backoff: &mut Backoff) -> Resul
     let locked = cache.locked();
     let now = storage.revision().await?;
     cache.write().replayed_until = now;
-    let mut feed = storage.feed(cache.revision() + 1).await?;
+    let next = cache.read().revision + 1;
+    let mut feed = storage.feed(next).await?;
     loop {
-        let trouble = cache.trouble().is_some();
-        if trouble {
+        // A server that has just started is not ready before it has replayed the past.
+        if cache.trouble().is_some() && cache.revision() > 0 {
             // A watch is silent while nothing changes, so it cannot show that the store is back. A read shows it.
             storage.revision().await?;
             cache.set_trouble(None);

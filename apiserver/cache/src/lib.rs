@@ -227,7 +227,8 @@ impl Cache {
         self.state.write().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// The cache has all changes up to this revision.
+    /// The cache has all changes up to this revision. It is 0 until the cache has the store as it was at the start of
+    /// this server.
     pub fn revision(&self) -> i64 {
         *self.revision.borrow()
     }
@@ -509,7 +510,15 @@ impl Cache {
         self.settings.notify_one();
         self.metrics.relists.increment();
         self.metrics.revision.set(revision);
-        self.revision.send_replace(revision);
+        if !self.shows_the_past(revision) {
+            self.revision.send_replace(revision);
+        }
+    }
+
+    /// Whether the cache, at this revision, still replays the changes from before the start of this server. Readers
+    /// must wait as long: the past lacks new roles and objects, and has those that were deleted since.
+    fn shows_the_past(&self, revision: i64) -> bool {
+        self.revision() == 0 && revision < self.read().replayed_until
     }
 
     /// Applies changes in the order of their revisions. These must be all changes up to `revision`.
@@ -527,6 +536,9 @@ impl Cache {
         drop(state);
         self.metrics.cut.add(cut);
         self.metrics.revision.set(revision);
+        if self.shows_the_past(revision) {
+            return;
+        }
         self.revision.send_if_modified(|known| {
             let newer = revision > *known;
             *known = revision.max(*known);

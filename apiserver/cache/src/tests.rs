@@ -443,6 +443,21 @@ fn budgets_are_counted_as_if_anew() {
 }
 
 #[test]
+fn readers_wait_until_the_past_is_replayed() {
+    let cache = Cache::new(Limits::default(), &Registry::default());
+    cache.write().replayed_until = 12;
+    cache.replace(DecodedList::default(), 10);
+    cache.apply(vec![put(11, "a", "", "a")], 11);
+    assert_eq!(cache.revision(), 0);
+    cache.apply(vec![gone(12, "a")], 12);
+    assert_eq!(cache.revision(), 12);
+    // After a lost connection to the store, the cache never goes back, so readers get each revision at once.
+    cache.write().replayed_until = 20;
+    cache.apply(vec![put(13, "b", "", "a")], 13);
+    assert_eq!(cache.revision(), 13);
+}
+
+#[test]
 fn a_pod_keeps_the_time_of_its_creation_unless_the_store_replays_it() {
     let cache = cache(Limits::default());
     let committed_us = |name: &str| cache.get(Kind::Pod, &format!("d/{name}")).expect("in the cache").committed_us;
