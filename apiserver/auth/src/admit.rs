@@ -142,7 +142,7 @@ impl AuthCheck {
                 return Ok(other);
             }
         }
-        // A user who may take the identity is told the narrow right that is missing, and not the wide one.
+        // If the user may take the identity, the refusal names the missing narrow right, and not the wide one.
         access.check(&user, &rights).map_err(|wide| refusal.unwrap_or(wide))?;
         self.recheck_inputs.rights.push((user, rights));
         Ok(other)
@@ -159,8 +159,12 @@ impl AuthCheck {
     /// Checks a request of Kubernetes' HTTP API. If it is not about objects, a role must allow its path.
     fn check_http(&mut self, access: &Access, caller: &Caller, head: &Parts) -> Result<(), Status> {
         self.call = Call::parse(&head.method, &head.uri);
-        if let Some(right) = self.call.as_ref().map(of_call) {
-            return self.check_rights(access, caller, vec![right]);
+        if let Some(call) = &self.call {
+            let right = of_call(call);
+            let is_named_list = right.verb == "list" && !right.name.is_empty() && call.kind().is_none();
+            let named_list = is_named_list.then(|| right.clone());
+            self.check_rights(access, caller, vec![right])?;
+            return named_list.map_or(Ok(()), |list| check_named_list(access, &caller.user, list));
         }
         let (verb, path) = (&head.method.as_str().to_ascii_lowercase(), head.uri.path());
         match access.roles.policy().authorize_path(&PathRequest { user: &caller.user, verb, path }) {
@@ -183,4 +187,14 @@ impl AuthCheck {
         (self.message, *body) = first_message(std::mem::take(body)).await?;
         read(&self.message).map_err(|error| Status::invalid_argument(format!("the message cannot be decoded: {error}")))
     }
+}
+
+/// Checks that the user may read the one custom resource of a list in another way too. In earlier releases, a rule with
+/// `list` and a name allowed nothing here, and an upgrade must not show an object to further users.
+fn check_named_list(access: &Access, user: &User, list: Right) -> Result<(), Status> {
+    let others = [Right { verb: "watch", ..list.clone() }, Right { name: String::new(), ..list.clone() }];
+    if others.into_iter().any(|right| access.check(user, &[right]).is_ok()) {
+        return Ok(());
+    }
+    access.check(user, &[Right { verb: "get", ..list }])
 }

@@ -1,6 +1,6 @@
 //! Tests of custom kinds that need more than one definition or object.
 
-use super::kubernetes::User;
+use super::{kubernetes::User, object};
 use crate::identity::Secure;
 
 const DEFINITIONS: &str = "/apis/apiextensions.k8s.io/v1/customresourcedefinitions";
@@ -73,4 +73,24 @@ async fn the_apply_of_a_status_owns_no_metadata() {
     let shown = admin.expect(&format!("APPLY {BALL}/status?fieldManager=operator"), &ball("blue"), 200).await;
     assert!(shown["metadata"]["labels"]["color"] == "red" && shown["status"]["phase"] == "Flying", "{shown}");
     admin.expect(&format!("APPLY {BALL}?fieldManager=user"), &ball("green"), 200).await;
+}
+
+#[tokio::test]
+async fn a_list_of_one_name_shows_only_an_object_that_the_user_may_read_anyway() {
+    let secure = Secure::start().await;
+    let admin = User::with_role(&secure, "cluster-admin", "").await;
+    define(&admin, "balls", &versions("{type: string}")).await;
+    for (role, rule, code) in [
+        ("only-list", "verbs: [list], resourceNames: [a]", 403),
+        ("with-get", "verbs: [get, list], resourceNames: [a]", 200),
+        ("with-watch", "verbs: [list, watch], resourceNames: [a]", 200),
+        ("without-list", "verbs: [get, watch], resourceNames: [a]", 403),
+        ("other-name", "verbs: [get, list], resourceNames: [b]", 403),
+        ("all-names", "verbs: [list]", 200),
+    ] {
+        let rules = format!("rules: [{{apiGroups: [example.com], resources: [balls], {rule}}}]");
+        secure.add(object("ClusterRole", &format!("name: {role}"), &rules)).await;
+        let user = User::with_role(&secure, role, "").await;
+        user.expect("GET /apis/example.com/v1/balls?fieldSelector=metadata.name%3Da", "{}", code).await;
+    }
 }
