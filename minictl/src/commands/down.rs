@@ -27,7 +27,8 @@ pub struct DownArgs {
 pub fn run(options: &DownArgs) -> Result<(), CliError> {
     let known = local::clusters();
     if known.is_empty() && local::has_clusters_of_root() {
-        return Err(CliError::usage("the clusters of this machine belong to root", "run this command with sudo"));
+        let hint = "after `up --no-nodes`, give the same TMPDIR; only root sees and ends the clusters of root";
+        return Err(CliError::usage("you have no cluster on this machine", hint));
     }
     if !options.clusters.is_empty() {
         // Finds all clusters first: if one name is wrong, no cluster ends.
