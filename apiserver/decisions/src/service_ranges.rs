@@ -5,7 +5,7 @@
 use std::{collections::BTreeSet, net::Ipv4Addr};
 
 use minipod_api_types::{
-    Service, ServiceCIDR, TypedObject,
+    Service, ServiceCIDR, SharedObject, TypedObject,
     dormant::{self, DEFAULT_SERVICE_CIDR},
 };
 use minipod_proto::{
@@ -69,7 +69,7 @@ pub fn further_cluster_ips(view: &dyn ClusterView, pods: Ipv4Net) -> BTreeSet<Ip
     all.filter(|ip| ranges.iter().any(|range| range.network.contains(ip))).collect()
 }
 
-fn cluster_ip(service: &Object) -> Option<Ipv4Addr> {
+fn cluster_ip(service: &SharedObject) -> Option<Ipv4Addr> {
     service.content::<Service>()?.spec.cluster_ip.parse().ok()
 }
 
