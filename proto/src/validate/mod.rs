@@ -19,6 +19,7 @@ mod update;
 mod volume;
 mod walk;
 mod warnings;
+mod windows;
 
 use self::walk::Walk;
 pub use self::{

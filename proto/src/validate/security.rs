@@ -2,7 +2,10 @@
 //!
 //! Each check adds its problems to a [`Walk`], which knows the path of the current field.
 
-use super::walk::{Walk, relative};
+use super::{
+    walk::{Walk, relative},
+    windows,
+};
 use crate::apparmor;
 use crate::names::Check;
 use crate::v1::{AppArmorProfile, Pod, PodSecurityContext, PodSpec, SeccompProfile, SecurityContext};
@@ -87,6 +90,7 @@ pub(super) fn pod(walk: &mut Walk, spec: &PodSpec) {
     if spec.has_own_users() {
         own_users(walk, spec);
     }
+    windows::host_processes(walk, spec);
     let Some(context) = &spec.security_context else { return };
     walk.within("securityContext", |walk| pod_context(walk, context, spec));
 }
@@ -120,6 +124,7 @@ fn pod_context(walk: &mut Walk, context: &PodSecurityContext, spec: &PodSpec) {
     walk.word("seLinuxChangePolicy", &context.se_linux_change_policy, &["Recursive", "MountOption"]);
     seccomp(walk, context.seccomp_profile.as_ref());
     apparmor(walk, context.app_armor_profile.as_ref());
+    windows::options(walk, context.windows_options.as_deref(), spec);
     walk.each("sysctls", &context.sysctls, |walk, sysctl| {
         let dotted = sysctl.name.replace('/', ".");
         let part = |part: &str| {
@@ -152,6 +157,7 @@ pub(super) fn container(walk: &mut Walk, context: Option<&SecurityContext>, spec
         id(walk, "runAsGroup", context.run_as_group, spec);
         seccomp(walk, context.seccomp_profile.as_ref());
         apparmor(walk, context.app_armor_profile.as_ref());
+        windows::options(walk, context.windows_options.as_deref(), spec);
         walk.word("procMount", &context.proc_mount, &["Default", "Unmasked"]);
         if context.proc_mount == "Unmasked" && !spec.has_own_users() {
             walk.bad("procMount", "Unmasked", "want spec.hostUsers: false beside it, or root could change the node");
