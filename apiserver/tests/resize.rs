@@ -105,7 +105,7 @@ async fn a_wish_is_granted_waits_or_is_never_possible() {
     }
     // The pods now use 2.5 of 4 CPUs.
     let grown = resize(server, "a", "2").await;
-    assert_eq!(resize_state(&grown), strings("", "2", "2"));
+    assert_eq!(resize_state(&grown), strings("", "2", "1"), "the status shows a grant with the next report");
     assert_eq!(grown.meta().generation, a.meta().generation + 1);
     for (kind, generation) in [("PodScheduled", a.meta().generation), (IN_PROGRESS, grown.meta().generation)] {
         assert_eq!(grown.condition(kind).map(|condition| condition.observed_generation), Some(generation), "{kind}");
@@ -115,7 +115,7 @@ async fn a_wish_is_granted_waits_or_is_never_possible() {
     // When the resources shrink, the server must not free them until the node reports that it has reduced the
     // container's limits.
     report_applied(server, "a", "2").await;
-    assert_eq!(resize_state(&resize(server, "a", "1").await), strings("", "1", "1"));
+    assert_eq!(resize_state(&resize(server, "a", "1").await), strings("", "1", "2"));
     assert!(!fits(server, "x3", "600m").await);
     report_applied(server, "a", "1").await;
     assert!(fits(server, "x4", "1500m").await && !fits(server, "x5", "1600m").await);
@@ -170,7 +170,7 @@ async fn pod_level_resources_are_granted_alike(server: &Server) {
     assert_eq!(resize("2").await.expect("stored"), " 2");
     assert!(!fits(server, "y2", "600m").await);
     report("2").await;
-    assert_eq!(resize("1200m").await.expect("stored"), " 1200m");
+    assert_eq!(resize("1200m").await.expect("stored"), " 2");
     assert!(!fits(server, "y3", "600m").await, "the node has not reported the smaller amount");
     report("1200m").await;
     assert!(fits(server, "y4", "1300m").await && !fits(server, "y5", "1400m").await);

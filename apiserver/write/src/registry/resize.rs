@@ -1,7 +1,7 @@
 //! Changes the CPU and memory of an existing pod. The new resources are always written into the spec. If they fit on
-//! the node, the same transaction *grants* them: it records them as allocated in the pod's status, and in the node's
-//! *ledger* of used resources. Otherwise the resize waits. The task that serves the node's agent calls `grant_resize`
-//! when the node has enough free resources.
+//! the node, the same transaction *grants* them: it records them in the node's *ledger* of used resources.
+//! Otherwise the resize waits. The task that serves the node's agent calls `grant_resize` when the node has enough free
+//! resources.
 
 use futures_util::future::BoxFuture;
 use minipod_apiserver_cache::entry::CachedObject;
@@ -83,15 +83,19 @@ fn allocate(pod: &mut Pod, now: Time) {
     pod.set_condition(resize::IN_PROGRESS, "True", "", "", now);
 }
 
-/// The pod with its new resources granted. Only a bound pod has allocated resources. Its status continues to show the
-/// old resources as being in effect until the node reports the new ones.
+/// The pod with its new resources granted. Only a bound pod has allocated resources.
+///
+/// Clients expect the answer to a resize to show the old amounts in the status. So `allocatedResources` changes with
+/// the node's next report. The ledger does not wait for it: without a pending resize, the spec counts too.
 fn granted(old: &Pod, mut new: Pod, now: Time) -> Pod {
-    let is_pending = resize::pending(old).is_some();
-    if old.node_name().is_some() && (is_pending || old.spec != new.spec) {
-        if !is_pending {
-            resize::set_allocated(new.status_mut(), old);
-        }
+    if old.node_name().is_none() {
+        return new;
+    }
+    if resize::pending(old).is_some() {
         allocate(&mut new, now);
+    } else if old.spec != new.spec {
+        resize::set_allocated(new.status_mut(), old);
+        new.set_condition(resize::IN_PROGRESS, "True", "", "", now);
     }
     new
 }
@@ -101,4 +105,46 @@ fn deferred(old: &Pod, mut new: Pod, reason: &str, message: &str, now: Time) -> 
     resize::hold_allocated(new.status_mut(), old);
     new.set_condition(resize::PENDING, "True", reason, message, now);
     new
+}
+
+#[cfg(test)]
+mod tests {
+    use minipod_proto::manifest;
+
+    use super::*;
+
+    /// A bound pod that requests this much CPU, with the status of `previous`.
+    fn pod(cpu: &str, previous: Option<&Pod>) -> Pod {
+        let text = format!(
+            "{{apiVersion: v1, kind: Pod, metadata: {{name: p}}, spec: {{nodeName: node-a, \
+             containers: [{{name: a, image: x, resources: {{requests: {{cpu: '{cpu}'}}}}}}]}}}}"
+        );
+        let mut pod = Pod::try_from(manifest::parse(&text).expect("a manifest").remove(0)).expect("a pod");
+        pod.status = previous.and_then(|previous| previous.status.clone());
+        pod
+    }
+
+    /// The CPU that the container's status shows as allocated, and the thousandths that the ledger counts.
+    fn amounts(pod: &Pod) -> String {
+        let counted = resize::bound_requests(pod).expect("valid amounts").cpu_milli;
+        format!("{} {counted}", pod.status().container_statuses[0].allocated_resources["cpu"])
+    }
+
+    #[test]
+    fn a_grant_counts_at_once_and_shows_with_the_next_report() {
+        let now = Time::default();
+        for (cpu, at_once, after_report) in [("3", "2 3000", "3 3000"), ("1", "2 2000", "1 2000")] {
+            let old = pod("2", None);
+            let answer = granted(&old, pod(cpu, Some(&old)), now);
+            assert_eq!(amounts(&answer), at_once);
+            assert!(answer.condition_true(resize::IN_PROGRESS));
+
+            let mut reported = answer.clone();
+            resize::keep_decision(&answer, reported.status_mut());
+            assert_eq!(amounts(&reported), after_report);
+
+            let waiting = deferred(&answer, pod("9", Some(&answer)), resize::DEFERRED, "", now);
+            assert_eq!(amounts(&waiting), after_report, "a later request must not take the grant back");
+        }
+    }
 }
