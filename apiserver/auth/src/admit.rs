@@ -124,8 +124,9 @@ impl AuthCheck {
         head: &Parts,
         body: &mut Body,
     ) -> Result<Arc<User>, Status> {
-        let mut allowed = disguises(&user, &other, &rights);
-        allowed.retain(|disguise| access.check(&user, &disguise.rights).is_ok());
+        let (allowed, denied): (Vec<_>, Vec<_>) = disguises(&user, &other, &rights)
+            .into_iter()
+            .partition(|disguise| access.check(&user, &disguise.rights).is_ok());
         let mut refusal = None;
         if !allowed.is_empty()
             && let Some(action) = self.action(head, body).await?.map(Arc::new)
@@ -142,8 +143,15 @@ impl AuthCheck {
                 return Ok(other);
             }
         }
-        // If the user may take the identity, the refusal names the missing narrow right, and not the wide one.
-        access.check(&user, &rights).map_err(|wide| refusal.unwrap_or(wide))?;
+        if let Err(wide) = access.check(&user, &rights) {
+            // If the user has a part of the narrow rights, the refusal names the missing one, and not the wide right.
+            if refusal.is_none() && !denied.is_empty() {
+                let action = self.action(head, body).await.ok().flatten();
+                let nearest = denied.iter().find(|disguise| disguise.is_partly_allowed(access, &user, action.as_ref()));
+                refusal = nearest.and_then(|disguise| access.check(&user, &disguise.rights).err());
+            }
+            return Err(refusal.unwrap_or(wide));
+        }
         self.recheck_inputs.rights.push((user, rights));
         Ok(other)
     }

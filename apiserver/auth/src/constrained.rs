@@ -119,14 +119,32 @@ pub(super) struct Constraint {
 impl Constraint {
     /// Checks the requester's rights for the identity and for the action.
     pub fn check(&self, access: &Access) -> Result<(), Status> {
-        let (user, mode) = (&*self.requester, self.disguise.mode);
-        access.check(user, &self.disguise.rights)?;
+        access.check(&self.requester, &self.disguise.rights)?;
+        self.action.check(access, &self.requester, self.disguise.mode)
+    }
+}
+
+impl Disguise {
+    /// Whether a user has a part of the rights of this mode: that for the name, or that for the action.
+    pub fn is_partly_allowed(&self, access: &Access, user: &User, action: Option<&Action>) -> bool {
+        self.rights.first().is_some_and(|name| access.check(user, std::slice::from_ref(name)).is_ok())
+            || action.is_some_and(|action| action.has_rights() && action.check(access, user, self.mode).is_ok())
+    }
+}
+
+impl Action {
+    fn has_rights(&self) -> bool {
+        !matches!(self, Action::Objects(rights) if rights.is_empty())
+    }
+
+    /// Checks that a user may do this under an identity of a mode.
+    fn check(&self, access: &Access, user: &User, mode: Mode) -> Result<(), Status> {
         let result = |decision| match decision {
             Decision::Allowed => Ok(()),
             Decision::Denied { reason } => Err(Status::permission_denied(reason)),
         };
         let policy = access.roles.policy();
-        match &*self.action {
+        match self {
             Action::Objects(rights) => rights.iter().try_for_each(|right| {
                 let Right { verb, group, resource, subresource, namespace, name, .. } = right;
                 let verb = &mode.verb_on(verb);

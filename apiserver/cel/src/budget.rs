@@ -59,7 +59,8 @@ impl Budget {
 }
 
 /// The CPU time that this thread has used.
-fn cpu_time() -> Option<Duration> {
+#[must_use]
+pub fn cpu_time() -> Option<Duration> {
     clock_gettime(ClockId::CLOCK_THREAD_CPUTIME_ID).ok().map(Duration::from)
 }
 

@@ -34,7 +34,7 @@ mod url;
 mod value;
 
 pub use authorizer::{AccessRequest, Decision};
-pub use budget::TIME_LIMIT;
+pub use budget::{TIME_LIMIT, cpu_time};
 pub use checker::Declaration;
 pub use expression::{Expression, on_large_stack};
 pub use json::is_duration;

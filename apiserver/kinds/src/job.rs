@@ -8,6 +8,7 @@ use serde_json::{Value as Json, json};
 
 use crate::{Generation, KindFacts, ObjectDraft, WriteContext, strategy::Strategy};
 
+const TEMPLATE: &str = "spec.template";
 const UID: &str = "batch.kubernetes.io/controller-uid";
 const OLD_UID: &str = "controller-uid";
 /// A queue may change these parts of a suspended Job's template, and the resources of its containers. Each part has a
@@ -60,21 +61,60 @@ impl Strategy for JobStrategy {
         let spec = &new["spec"];
         let may_change = match path {
             "spec.completions" => spec["completionMode"] == "Indexed" && spec["completions"] == spec["parallelism"],
-            "spec.template" if is_at_rest(old) => is_same_at(Kind::Job, path, &fixed_part(old), &fixed_part(new)),
+            TEMPLATE => return template_rule(old, new).map(|rule| Problem::invalid(path, rules::at(new, path), rule)),
             _ => false,
         };
         (!may_change).then(|| Problem::immutable(path, rules::at(new, path)))
     }
 }
 
+/// The rule that a change of the template breaks; `None` if the change is allowed.
+fn template_rule(old: &Json, new: &Json) -> Option<String> {
+    let (old_fixed, new_fixed) = (fixed_part(old), fixed_part(new));
+    if !is_same_at(Kind::Job, TEMPLATE, &old_fixed, &new_fixed) {
+        let field = changed_field(&old_fixed, &new_fixed);
+        return Some(format!(
+            "field is immutable: keep {field}, or delete the Job and create it again. A suspended Job can change only \
+             the resources of its containers, and its pods' labels, annotations and scheduling"
+        ));
+    }
+    if is_at_rest(old) {
+        return None;
+    }
+    let field = changed_field(old, new);
+    let advice = if ["Complete", "Failed", "SuccessCriteriaMet", "FailureTarget"].iter().any(|it| has(old, it)) {
+        "delete the Job and create it again, because it has its result"
+    } else if old["spec"]["suspend"] == true {
+        "wait until the suspended Job has no active pods"
+    } else {
+        "suspend the Job first"
+    };
+    Some(format!("field is immutable: to change {field}, {advice}"))
+}
+
+/// The path of the first field in which the templates of two Jobs differ.
+fn changed_field(old: &Json, new: &Json) -> String {
+    for part in ["spec.template.spec", "spec.template.metadata"] {
+        let fields = [old, new].into_iter().filter_map(|job| rules::at(job, part).as_object()).flatten();
+        let mut paths = fields.map(|(name, _)| format!("{part}.{name}"));
+        if let Some(path) = paths.find(|path| !is_same_at(Kind::Job, path, old, new)) {
+            return path;
+        }
+    }
+    TEMPLATE.to_owned()
+}
+
+/// Whether a Job's condition of this type is true.
+fn has(job: &Json, wanted: &str) -> bool {
+    let conditions = elements(&job["status"]["conditions"]);
+    conditions.iter().any(|condition| condition["type"] == wanted && condition["status"] == "True")
+}
+
 /// Whether a Job is suspended, and its controller has no pod with the present template left to stop.
 fn is_at_rest(job: &Json) -> bool {
     let status = &job["status"];
-    let is_confirmed = elements(&status["conditions"])
-        .iter()
-        .any(|condition| condition["type"] == "Suspended" && condition["status"] == "True");
     job["spec"]["suspend"] == true
-        && (is_confirmed || status["startTime"].is_null())
+        && (has(job, "Suspended") || status["startTime"].is_null())
         && status["active"].as_i64().unwrap_or(0) == 0
 }
 
@@ -152,12 +192,16 @@ mod tests {
     const SPEC: &str = "initContainers: [{name: i, image: a}], containers: [{name: a, image: a}]";
 
     fn may_change(suspend: bool, status: &str, from: &str, to: &str) -> bool {
+        refusal(suspend, status, from, to).is_none()
+    }
+
+    fn refusal(suspend: bool, status: &str, from: &str, to: &str) -> Option<Problem> {
         let job = |spec: &str| {
             let text =
                 format!("{{spec: {{suspend: {suspend}, template: {{spec: {{{spec}}}}}}}, status: {{{status}}}}}");
             manifest::parse_value(&text).expect("YAML")
         };
-        JobStrategy.refuse_change("spec.template", &job(SPEC), &job(&SPEC.replace(from, to))).is_none()
+        JobStrategy.refuse_change("spec.template", &job(SPEC), &job(&SPEC.replace(from, to)))
     }
 
     #[test]
@@ -193,6 +237,23 @@ mod tests {
             ("initContainers", "resources: {requests: {cpu: 200m}}, initContainers"),
         ] {
             assert!(!may_change(true, "", from, to), "{to}");
+        }
+    }
+
+    #[test]
+    fn a_refusal_names_the_field_and_what_helps() {
+        let of_container = ("name: a", "name: a, resources: {requests: {cpu: 200m}}");
+        let of_pod = ("initContainers", "resources: {requests: {cpu: 200m}}, initContainers");
+        let complete = "conditions: [{type: Complete, status: 'True'}]";
+        for (suspend, status, (from, to), want) in [
+            (false, "", of_container, "to change spec.template.spec.containers, suspend the Job first"),
+            (true, "active: 1", of_container, "to change spec.template.spec.containers, wait until"),
+            (false, complete, of_container, "to change spec.template.spec.containers, delete the Job"),
+            (true, "", of_pod, "keep spec.template.spec.resources, or delete the Job"),
+            (false, "", of_pod, "keep spec.template.spec.resources, or delete the Job"),
+        ] {
+            let message = refusal(suspend, status, from, to).expect(to).message;
+            assert!(message.contains(&format!("field is immutable: {want}")), "{message}");
         }
     }
 }

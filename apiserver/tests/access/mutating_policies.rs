@@ -194,3 +194,19 @@ async fn policies_run_by_name_before_the_webhooks_and_again_if_needed() {
         assert_eq!(code, want, "{body}: {answer}");
     }
 }
+
+#[tokio::test]
+async fn the_runs_for_all_parameters_have_one_limit() {
+    let secure = Secure::start().await;
+    let admin = User::with_role(&secure, "cluster-admin", "").await;
+    for number in 0..26 {
+        secure.add(object("ConfigMap", &format!("name: p{number}, labels: {{a: b}}"), "")).await;
+    }
+    let reference = "paramRef: {selector: {matchLabels: {a: b}}, parameterNotFoundAction: Allow}";
+    for (mutations, on_failure, code) in [(2, "Fail", 201), (39, "Fail", 403), (39, "Ignore", 201)] {
+        let more = format!("paramKind: {{apiVersion: v1, kind: ConfigMap}}, failurePolicy: {on_failure}");
+        set(&admin, "a", &policy("secrets", &vec!["Object{}"; mutations], &more), reference).await;
+        let answer = admin.expect(&format!("POST {CORE}/secrets?dryRun=All"), "{metadata: {name: a}}", code).await;
+        assert_eq!(answer["message"].to_string().contains("of this write need more than"), code == 403, "{answer}");
+    }
+}

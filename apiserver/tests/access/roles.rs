@@ -166,7 +166,8 @@ async fn constrained_impersonation_needs_rights_for_the_identity_and_the_request
     let rules = "rules: [
         {verbs: ['impersonate:user-info'], apiGroups: [authentication.k8s.io], resources: [users],
          resourceNames: [bob]},
-        {verbs: ['impersonate:user-info'], apiGroups: [authentication.k8s.io], resources: [groups]},
+        {verbs: ['impersonate:user-info'], apiGroups: [authentication.k8s.io], resources: [groups],
+         resourceNames: [staff, 'system:masters']},
         {verbs: ['impersonate:arbitrary-node'], apiGroups: [authentication.k8s.io], resources: [nodes]},
         {verbs: ['impersonate-on:arbitrary-node:list'], apiGroups: [''], resources: [pods]},
         {verbs: ['impersonate-on:user-info:list', 'impersonate-on:user-info:watch'], apiGroups: [''],
@@ -193,7 +194,9 @@ async fn constrained_impersonation_needs_rights_for_the_identity_and_the_request
         ("bob", "", Kind::Pod, "", "impersonate-on:user-info:list"),
         ("bob", "", Kind::Secret, "", "cannot list secrets"),
         ("bob", MASTERS, Kind::ConfigMap, "", "cannot impersonate users"),
-        ("ann", "", Kind::ConfigMap, "", "cannot impersonate users"),
+        ("bob", "others", Kind::ConfigMap, "", "--resource=groups.authentication.k8s.io --resource-name=others"),
+        ("ann", "", Kind::ConfigMap, "", "user-info --resource=users.authentication.k8s.io --resource-name=ann"),
+        ("ann", "", Kind::Pod, "", "--verb=impersonate --resource=users --resource-name=ann"),
         ("system:node:a", "", Kind::Pod, "spec.nodeName=a", ""),
         ("system:node:a", "", Kind::Pod, "spec.nodeName=b", "cannot list pods"),
     ] {

@@ -5,12 +5,16 @@ use std::collections::{BTreeMap, HashMap};
 use minipod_proto::Kind;
 use minipod_proto::v1::{MembersInspection, Node, NodeInspection, Object, Pod, ServerFlags, StoredLedger};
 
+use super::params::{Lack, Need};
+
 /// Everything that is known about the cluster.
 #[derive(Debug, Default)]
 pub struct Facts {
     pub store: Stored,
     /// The objects of further kinds. They come from ordinary lists, so they can be newer than `store`.
     pub objects: BTreeMap<Kind, Result<Vec<Object>, Unanswered>>,
+    /// The bindings of admission policies that cannot get their parameters.
+    pub missing_params: Vec<(Need, Lack)>,
     /// The pods and nodes that each known API server lists, by the server's address.
     pub lists: BTreeMap<String, Result<Listed, Unanswered>>,
     /// The revision at which minictl asked the store's members to hash their data, and their answer.

@@ -15,6 +15,8 @@ pub const LISTED_KINDS: &[(Kind, &[Invariant])] = &[
     (Kind::ResourceQuota, &[]),
     (Kind::Role, &[]),
     (Kind::ClusterRole, &[]),
+    (Kind::MutatingAdmissionPolicy, &[]),
+    (Kind::MutatingAdmissionPolicyBinding, &[]),
     (Kind::ValidatingAdmissionPolicy, &[]),
     (Kind::ValidatingAdmissionPolicyBinding, &[]),
     (Kind::PersistentVolumeClaim, &[Invariant::Volumes]),

@@ -12,6 +12,7 @@ use minipod_proto::{Kind, Resource, features};
 
 use super::facts::{Facts, Listed, Stored, Unanswered};
 use super::finding::{LISTED_KINDS, Source};
+use super::params;
 
 /// The number of nodes that minictl asks at the same time. Each request costs the API server a new TLS connection. The
 /// server also limits the requests that wait for nodes to 1,024, for all users together.
@@ -22,7 +23,7 @@ pub async fn look(client: &Client, facts: &mut Facts, only: Option<&BTreeSet<Sou
     // Frees the previous copy first, so that a large store is not in memory twice.
     facts.store = Stored::default();
     facts.store = stored(client).await?;
-    let Facts { store, objects, lists, members, kernels } = facts;
+    let Facts { store, objects, lists, members, kernels, .. } = facts;
     let is_wanted = |source: Source| only.is_none_or(|only| only.contains(&source));
     kernels.retain(|name, _| store.nodes.contains_key(name));
     let read_lists = async {
@@ -36,8 +37,8 @@ pub async fn look(client: &Client, facts: &mut Facts, only: Option<&BTreeSet<Sou
             let fields = if kind == Kind::Secret { format!("type={TOKEN_SECRET}") } else { String::new() };
             let list = client.list_objects(kind, &Query { fields, ..Query::all() }).await;
             let items = match list {
-                // An API server of an earlier release does not know the kinds of minipod's own group.
-                Err(ClientError::Invalid { .. }) if kind.group() == Kind::BackupPlan.group() => Ok(Vec::new()),
+                // An API server of an earlier release does not know these kinds.
+                Err(ClientError::Invalid { .. }) if is_recent(kind) => Ok(Vec::new()),
                 list => list.map(|list| list.items).map_err(unanswered),
             };
             objects.insert(kind, items);
@@ -53,7 +54,14 @@ pub async fn look(client: &Client, facts: &mut Facts, only: Option<&BTreeSet<Sou
     let read_kernels = futures_util::stream::iter(requests).buffer_unordered(NODES_AT_ONCE).collect::<Vec<_>>();
     let ((), (), (), answers) = tokio::join!(read_objects, read_lists, read_members, read_kernels);
     kernels.extend(answers);
+    let needs = params::needs(facts);
+    facts.missing_params = params::missing(client, needs).await;
     Ok(())
+}
+
+fn is_recent(kind: Kind) -> bool {
+    kind.group() == Kind::BackupPlan.group()
+        || matches!(kind, Kind::MutatingAdmissionPolicy | Kind::MutatingAdmissionPolicyBinding)
 }
 
 async fn stored(client: &Client) -> Result<Stored, ClientError> {

@@ -17,6 +17,7 @@ mod facts;
 mod finding;
 mod gather;
 mod judge;
+mod params;
 mod report;
 mod suspects;
 

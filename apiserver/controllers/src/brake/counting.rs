@@ -68,8 +68,8 @@ impl Counting {
             return Ok(());
         };
         Err(format!(
-            "a mutating webhook changes the {part} of each new {kind}, so the controller cannot count it and creates \
-             no more: check the MutatingWebhookConfigurations and the MutatingAdmissionPolicies"
+            "a mutating webhook or policy changes the {part} of each new {kind}, so the controller cannot count it and \
+             creates no more: check the MutatingWebhookConfigurations and the MutatingAdmissionPolicies"
         ))
     }
 }

@@ -240,8 +240,8 @@ impl Brake {
         let of_any = (undone.all >= FREE_DIFFERENT_UPDATES).then(|| undone.same.last.plus_seconds(1));
         let until = of_same.or(of_any).filter(|until| !context.is_past(*until))?;
         let message = format!(
-            "a mutating webhook undoes each change of {kind} {} ({}), so the controller pauses ever longer between \
-             its attempts: check the MutatingWebhookConfigurations and the MutatingAdmissionPolicies",
+            "a mutating webhook or policy undoes each change of {kind} {} ({}), so the controller pauses ever longer \
+             between its attempts: check the MutatingWebhookConfigurations and the MutatingAdmissionPolicies",
             old.meta().name,
             edit.fields(),
         );
@@ -268,7 +268,7 @@ impl Brake {
         }
         let message = format!(
             "the controller creates {} again and again without progress, so it pauses ever longer between its \
-             attempts: look for a mutating webhook that changes them, or a program that deletes them",
+             attempts: look for a mutating webhook or policy that changes them, or a program that deletes them",
             kind.plural(),
         );
         Some(Hold { until, message })

@@ -73,7 +73,7 @@ fn only_one_object_is_created_that_its_controller_cannot_count() {
             cluster.pass(60);
         }
         assert_eq!(cluster.created(hooked), 1, "{workload} {hooked} {part}");
-        let warning = format!("a mutating webhook changes the {part}");
+        let warning = format!("a mutating webhook or policy changes the {part}");
         assert!(cluster.warnings.iter().any(|it| it.contains(&warning)), "{workload}: {:?}", cluster.warnings);
     }
 }

@@ -64,7 +64,8 @@ pub(crate) fn plan(deployment: &StoredDeployment, context: &PlanContext, plan: &
     let limits = Limits::of(spec);
     let alteration = new.filter(|_| matches!(found, NewSet::Altered(_))).map(|index| {
         format!(
-            "a mutating webhook or a user has changed the template of replica set {}: the pods get that template",
+            "a mutating webhook or policy, or a user, has changed the template of replica set {}: the pods get that \
+             template",
             sets[index].name()
         )
     });

@@ -78,6 +78,7 @@ fn an_edit_of_the_replica_set_is_reported_until_the_next_update() {
     cluster.patch(&set, "spec: {template: {spec: {containers: [{name: c, image: edited}]}}}").pass(60);
     assert_eq!(cluster.column("Deployment", "/status/conditions/2/type"), "TemplateChanged");
     assert_eq!(cluster.warnings.len(), 1, "{:?}", cluster.warnings);
+    assert!(cluster.warnings[0].contains("webhook or policy, or a user"), "{:?}", cluster.warnings);
     cluster.patch("Deployment a", NEW_IMAGE).set_phase("", "Ready");
     assert_eq!(cluster.column("Deployment", "/status/conditions/2/type"), "");
 }

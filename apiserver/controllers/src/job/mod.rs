@@ -63,10 +63,14 @@ pub(crate) fn plan(job: &StoredJob, context: &PlanContext, plan: &mut Controller
             pending::adjust(job, &owned, &tally, context, plan);
             if is_suspended {
                 // As in Kubernetes, a Job loses its start when it is suspended. Queues wait for that.
-                start = start.filter(|_| conditions.is_true("Suspended"));
+                if !conditions.is_true("Suspended") {
+                    start = None;
+                    plan.events.push(("Suspended", "Job suspended".to_owned()));
+                }
                 conditions.set("Suspended", "True", "JobSuspended", "the job is suspended");
             } else if is_resumed {
                 conditions.set("Suspended", "False", "JobResumed", "the job is resumed");
+                plan.events.push(("Resumed", "Job resumed".to_owned()));
             }
         }
     } else {

@@ -126,3 +126,13 @@ fn a_suspended_job_loses_its_start_and_resumes_with_its_new_template() {
     assert_eq!(cluster.column("Job", "/status/conditions/1/reason"), "");
     assert_eq!(cluster.pass(1).column("Job", "/status/conditions/1/reason"), "DeadlineExceeded");
 }
+
+#[test]
+fn each_suspension_and_each_resumption_has_one_event() {
+    let mut cluster = Cluster::with(&job("parallelism: 2"));
+    for suspend in [true, false, true] {
+        cluster.patch("Job a", &format!("spec: {{suspend: {suspend}}}")).pass(100);
+    }
+    cluster.reasons.retain(|reason| !reason.starts_with("Successful"));
+    assert_eq!(cluster.reasons, ["Suspended", "Resumed", "Suspended"]);
+}

@@ -12,6 +12,7 @@
 //! | `review.rs` | describes a write for webhooks and policies |
 //! | `policies.rs` | finds the policies of a request and their parameters, and runs the validating ones |
 //! | `mutating_policies.rs` | runs the mutating ones |
+//! | `mutation_budget.rs` | limits their work for one write |
 //! | `param_rights.rs` | checks that the author of a mutating policy may read its parameters |
 //! | `type_checking.rs` | checks the types in the expressions of a policy |
 //! | `scale.rs` | shows an object as a `Scale` |
@@ -19,6 +20,7 @@
 mod custom;
 mod mutating_policies;
 mod mutation;
+mod mutation_budget;
 mod param_rights;
 mod policies;
 mod review;

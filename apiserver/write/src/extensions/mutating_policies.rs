@@ -17,6 +17,7 @@ use serde_json::Value as Json;
 use super::{
     Extensions, Payload,
     mutation::{Outcome, changed_object},
+    mutation_budget::{MutationBudget, check_size, timed},
     policies::BoundPolicy,
     review::{Review, forbidden},
     run_blocking,
@@ -90,12 +91,16 @@ impl Extensions {
         request: &WriteRequest<'_>,
         old: Option<&ObjectDraft>,
         new: &mut ObjectDraft,
+        budget: &mut MutationBudget,
     ) -> Result<Outcome, ApiError> {
         let bound = &*invocation.bound;
+        if !may_run(bound, request, new, budget)? {
+            return Ok(Outcome::Skipped);
+        }
         let (spec, resource) = (&bound.policy.spec, &bound.resource);
         let mut review = Arc::new(self.admission_request(request, resource, Payload::Object { old, new }).await?);
         if !spec.match_conditions.is_empty() {
-            match self.evaluate(invocation, request.user, &review, MutatingPolicy::conditions_hold).await? {
+            match self.evaluate(invocation, request.user, &review, budget, MutatingPolicy::conditions_hold).await? {
                 Ok(true) => {}
                 Ok(false) => return Ok(Outcome::Skipped),
                 Err(why) => return fail(bound, request, new, "Invalid", &why).map(|()| Outcome::Skipped),
@@ -103,11 +108,15 @@ impl Extensions {
         }
         let mut outcome = Outcome::Unchanged;
         for index in 0..spec.mutations.len() {
+            if !may_run(bound, request, new, budget)? {
+                break;
+            }
             let patch_of = move |policy: &MutatingPolicy, params: &Json, input: &Input| {
                 policy.patch(&policy.spec.mutations[index], params, input)
             };
-            let patch = self.evaluate(invocation, request.user, &review, patch_of).await?;
-            let changed = match patch.and_then(|patch| patched(request, new, resource, &review, patch)) {
+            let patch = self.evaluate(invocation, request.user, &review, budget, patch_of).await?;
+            let result = budget.spend(|| patch.and_then(|patch| patched(request, new, resource, &review, patch)));
+            let changed = match result {
                 Ok(Some(changed)) => changed,
                 Ok(None) => continue,
                 Err(why) => {
@@ -130,18 +139,35 @@ impl Extensions {
         invocation: &Invocation,
         user: &User,
         review: &Arc<Review>,
+        budget: &mut MutationBudget,
         work: impl FnOnce(&MutatingPolicy, &Json, &Input) -> Result<T, String> + Send + 'static,
     ) -> Result<Result<T, String>, ApiError> {
         let Invocation { bound, params, namespace } = invocation.clone();
         let (review, authorize) = (Arc::clone(review), self.authorizer(user));
         let evaluate = move || {
             let input = Input { request: &review.request, namespace: &namespace, authorize: &authorize };
-            work(&bound.policy, &params, &input)
+            timed(|| work(&bound.policy, &params, &input))
         };
-        run_blocking(move || on_large_stack(evaluate))
-            .await?
-            .map_err(|message| ApiError::Refused { code: 500, message })
+        let answer = run_blocking(move || on_large_stack(evaluate)).await?;
+        let (result, time) = answer.map_err(|message| ApiError::Refused { code: 500, message })?;
+        budget.count_run(time);
+        Ok(result)
     }
+}
+
+/// Whether the budget has room for a further run. If not, the policy fails. The log gets only the first such failure.
+fn may_run(
+    bound: &Bound,
+    request: &WriteRequest,
+    object: &ObjectDraft,
+    budget: &mut MutationBudget,
+) -> Result<bool, ApiError> {
+    let Err(why) = budget.check() else { return Ok(true) };
+    if !budget.has_stopped_a_policy || bound.policy.spec.failure_policy != FailurePolicy::Ignore {
+        fail(bound, request, object, "Invalid", &why)?;
+    }
+    budget.has_stopped_a_policy = true;
+    Ok(false)
 }
 
 /// Refuses the request because of an error of a policy, unless its `failurePolicy` is `Ignore`. `reason` is the word
@@ -187,6 +213,7 @@ fn patched(
     };
     let failed = |why: String| format!("error applying patch: {why}");
     if !is_scale && json != *shown {
+        check_size(&json).map_err(failed)?;
         let mut problems = misfits(resource, &json, refuses_unknown);
         if !problems.is_empty() {
             // The client's own mistakes are no failure of the policy.

@@ -9,7 +9,9 @@ use minipod_apiserver_storage::error::ApiError;
 use minipod_kube_schema::go_form::AddedMembers;
 use serde_json::Value as Json;
 
-use super::{Extensions, Payload, mutating_policies::Invocation, scale, webhook_rules::MUTATING};
+use super::{
+    Extensions, Payload, mutating_policies::Invocation, mutation_budget::MutationBudget, scale, webhook_rules::MUTATING,
+};
 use crate::{
     request::{Operation, WriteRequest},
     resource::ApiResource,
@@ -69,6 +71,7 @@ impl Extensions {
         old: Option<&ObjectDraft>,
         new: &mut ObjectDraft,
     ) -> Result<(), ApiError> {
+        let mut budget = MutationBudget::default();
         let mut up_to_date = BTreeSet::new();
         let mut outdated = BTreeSet::new();
         for is_second_round in [false, true] {
@@ -77,7 +80,9 @@ impl Extensions {
                     continue;
                 }
                 let outcome = match mutator {
-                    Mutator::Policy(invocation) => Box::pin(self.invoke(invocation, request, old, new)).await?,
+                    Mutator::Policy(invocation) => {
+                        Box::pin(self.invoke(invocation, request, old, new, &mut budget)).await?
+                    }
                     Mutator::Webhook(webhook) => self.run_mutating_webhook(webhook, request, old, new).await?,
                 };
                 if outcome == Outcome::Changed {

@@ -38,12 +38,18 @@ pub(super) fn request(policy: &Policy, request: &Request) -> String {
         namespace => format!("in the namespace {namespace:?}"),
     };
     let target = qualified(request.group, &resource);
+    // No rule with names allows a creation. The name `*` stands for a right that a rule cannot limit to names.
+    let is_creation = request.verb.ends_with("create") && request.subresource.is_empty();
+    let only = match request.name {
+        name if name.is_empty() || name == "*" || is_creation => String::new(),
+        name => format!(" --resource-name={}", shell_quote(name)),
+    };
     let denial = Denial {
         user: request.user,
         action: format!("{} {} {scope}", quote_if_needed(request.verb), quote_if_needed(&target)),
         namespace: request.namespace,
         rule_flags: (request.resource != "*")
-            .then(|| format!("--verb={} --resource={}", shell_quote(request.verb), shell_quote(&target))),
+            .then(|| format!("--verb={} --resource={}{only}", shell_quote(request.verb), shell_quote(&target))),
     };
     denial.sentence(default_roles(policy, |role| role.allows(request, &resource, number)))
 }

@@ -164,6 +164,12 @@ fn a_reason_says_who_what_and_which_role_would_allow_it() {
              --user=eve -n web",
         ),
         (
+            Request { name: "ben", ..request(&eve, "impersonate", "users", "") },
+            "user \"eve\" cannot impersonate users at the cluster scope; the role cluster-admin allows it, and \
+             everything else; to allow only this: minictl create clusterrole NAME --verb=impersonate --resource=users \
+             --resource-name=ben && minictl create clusterrolebinding NAME --clusterrole=NAME --user=eve",
+        ),
+        (
             request(&eve, "*", "*", ""),
             "user \"eve\" cannot * * at the cluster scope; the role cluster-admin allows it, and everything else",
         ),

@@ -55,6 +55,7 @@ pub fn judge(facts: &Facts) -> Judgement {
     twice::judge(facts, &pods, &mut out.findings);
     placement::judge(facts, &mut out);
     workloads::judge(facts, &mut out);
+    out.warnings.extend(facts.missing_params.iter().map(|(need, lack)| need.warning(*lack)));
     for (node, answer) in &facts.kernels {
         if let Err(why) = answer {
             let (source, text) = (Source::Node(node.clone()), format!("node {node}: {}", why.reason));

@@ -1,15 +1,28 @@
 //! Finds Services that do not get the ports that they ask for. The controller of Services has written that into their
-//! condition `PortConflict`.
+//! condition `PortConflict`. Also finds Services whose address is outside of all ranges.
 
-use minipod_api_types::Service;
+use std::net::Ipv4Addr;
+
+use minipod_api_types::{Service, ServiceCIDR, dormant};
 use minipod_proto::Kind;
+use minipod_proto::cidr::{self, Ipv4Net};
 
 use super::super::facts::Facts;
 use super::super::finding::{Finding, Invariant, Judgement, Proof};
 
 pub(super) fn judge(facts: &Facts, out: &mut Judgement) {
+    let ranges = ranges(facts);
     for object in facts.objects_of(Kind::Service) {
         let service = Service::of(object);
+        if let (Some(ranges), Ok(address)) = (&ranges, service.spec.cluster_ip.parse::<Ipv4Addr>())
+            && !ranges.iter().any(|range| range.contains(&address))
+        {
+            out.warnings.push(format!(
+                "service {} has the cluster IP {address} outside of all ranges of Services: create a ServiceCIDR that \
+                 contains it, or delete the Service and create it again",
+                object.key()
+            ));
+        }
         for conflict in service.status.conditions.iter().filter(|condition| condition.r#type == "PortConflict") {
             let name = format!("service {}", object.key());
             // The Service works, and its status lists only the other nodes.
@@ -20,6 +33,17 @@ pub(super) fn judge(facts: &Facts, out: &mut Judgement) {
             }
         }
     }
+}
+
+/// The cluster's own range of Services, and those of the ServiceCIDRs. `None` if one of them is unknown.
+fn ranges(facts: &Facts) -> Option<Vec<Ipv4Net>> {
+    let own = facts.store.settings.iter().find_map(|flag| flag.strip_prefix("--service-cidr="))?;
+    let mut all = vec![cidr::parse_v4(own)?];
+    let further = facts.objects.get(&Kind::ServiceCIDR)?.as_ref().ok()?;
+    for object in further.iter().filter(|object| dormant::is_enforced(object.meta())) {
+        all.extend(ServiceCIDR::of(object).spec.cidrs.iter().filter_map(|text| cidr::parse_v4(text)));
+    }
+    Some(all)
 }
 
 #[cfg(test)]
@@ -47,5 +71,22 @@ mod tests {
         judge(&facts, &mut out);
         assert_eq!(out.findings.iter().map(|it| it.text.as_str()).collect::<Vec<_>>(), ["service n/lost: why"]);
         assert_eq!(out.warnings, ["service n/some: why"]);
+    }
+
+    #[test]
+    fn an_address_outside_of_all_ranges_is_a_warning() {
+        let meta = json!({"name": "sub", "annotations": {(dormant::ENFORCED): "true"}});
+        let range = json!({"kind": "ServiceCIDR", "metadata": meta, "spec": {"cidrs": ["10.44.0.0/24"]}});
+        for (address, count) in [("10.43.0.5", 0), ("10.44.0.5", 0), ("10.45.0.5", 1), ("None", 0)] {
+            let service = json!({"kind": "Service", "metadata": {"name": "a"}, "spec": {"clusterIP": address}});
+            let mut facts = Facts::default();
+            facts.store.settings.push("--service-cidr=10.43.0.0/16".to_owned());
+            for (kind, json) in [(Kind::Service, service), (Kind::ServiceCIDR, range.clone())] {
+                facts.objects.insert(kind, Ok(vec![Document::from_json(json).expect("an object").into()]));
+            }
+            let mut out = Judgement::default();
+            judge(&facts, &mut out);
+            assert_eq!(out.warnings.len(), count, "{address}: {:?}", out.warnings);
+        }
     }
 }

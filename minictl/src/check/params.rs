@@ -1,0 +1,209 @@
+//! Finds the admission policies that refuse all their writes because they cannot get their parameters.
+
+use std::collections::HashMap;
+
+use minipod_api_types::{
+    FailurePolicy, MutatingAdmissionPolicy, MutatingAdmissionPolicyBinding, ParamKind, ParamRef,
+    ParameterNotFoundAction, ValidatingAdmissionPolicy, ValidatingAdmissionPolicyBinding, dormant,
+};
+use minipod_client::{Client, HttpRequest, Operation};
+use minipod_kube_schema::{elements, openapi::prefix, text};
+use minipod_proto::{Kind, selector::LabelSelector, v1::Object};
+use serde_json::Value as Json;
+
+use super::facts::Facts;
+use crate::resources::HttpResource;
+
+/// A binding with parameters, whose policy refuses a write if it fails.
+#[derive(Debug)]
+pub struct Need {
+    policy_kind: Kind,
+    policy: String,
+    binding: String,
+    kind: ParamKind,
+    reference: ParamRef,
+}
+
+/// The reason why a binding gets no parameters.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Lack {
+    /// The cluster does not serve their kind.
+    Kind,
+    /// The binding names a namespace, and the kind has none.
+    Scope,
+    /// No object fits, and the binding denies in that case.
+    Object,
+}
+
+/// The bindings that depend on parameters.
+pub fn needs(facts: &Facts) -> Vec<Need> {
+    let mut all = Vec::new();
+    for (policy_kind, binding_kind) in [
+        (Kind::MutatingAdmissionPolicy, Kind::MutatingAdmissionPolicyBinding),
+        (Kind::ValidatingAdmissionPolicy, Kind::ValidatingAdmissionPolicyBinding),
+    ] {
+        let is_mutating = policy_kind == Kind::MutatingAdmissionPolicy;
+        let has_effect = |object: &&Object| is_mutating || dormant::is_enforced(object.meta());
+        let mut kinds: HashMap<&str, ParamKind> = HashMap::new();
+        for object in facts.objects_of(policy_kind).iter().filter(has_effect) {
+            let (on_failure, kind) = if is_mutating {
+                let spec = MutatingAdmissionPolicy::of(object).spec;
+                (spec.failure_policy, spec.param_kind)
+            } else {
+                let spec = ValidatingAdmissionPolicy::of(object).spec;
+                (spec.failure_policy, spec.param_kind)
+            };
+            if let Some(kind) = kind.filter(|_| on_failure != FailurePolicy::Ignore) {
+                kinds.insert(&object.meta().name, kind);
+            }
+        }
+        for object in facts.objects_of(binding_kind).iter().filter(has_effect) {
+            let (policy, reference) = if is_mutating {
+                let spec = MutatingAdmissionPolicyBinding::of(object).spec;
+                (spec.policy_name, spec.param_ref)
+            } else {
+                let spec = ValidatingAdmissionPolicyBinding::of(object).spec;
+                (spec.policy_name, spec.param_ref)
+            };
+            if let (Some(kind), Some(reference)) = (kinds.get(policy.as_str()).cloned(), reference) {
+                all.push(Need { policy_kind, policy, binding: object.meta().name.clone(), kind, reference });
+            }
+        }
+    }
+    all
+}
+
+/// Asks the cluster for the parameters of each binding. A request without an answer shows no lack.
+pub async fn missing(client: &Client, needs: Vec<Need>) -> Vec<(Need, Lack)> {
+    let mut all = Vec::new();
+    for need in needs {
+        if let Some(lack) = find_lack(client, &need).await {
+            all.push((need, lack));
+        }
+    }
+    all
+}
+
+async fn find_lack(client: &Client, need: &Need) -> Option<Lack> {
+    let request = HttpRequest::get(prefix(&need.kind.api_version));
+    let served = match client.http(Operation::new("list", "the kinds"), &request).await {
+        Ok(served) => served,
+        Err(error) => return error.is_not_found().then_some(Lack::Kind),
+    };
+    let request = match need.path_of_params(&served) {
+        Ok(path) => HttpRequest::get(path?),
+        Err(lack) => return Some(lack),
+    };
+    let list = client.http(Operation::new("list", "the parameters of a policy"), &request).await.ok()?;
+    elements(&list["items"]).is_empty().then_some(Lack::Object)
+}
+
+impl Need {
+    /// The path of the list that must not be empty; `None` if the binding also works without parameters. `served` has
+    /// the resources of the parameters' API version. Without a namespace in the binding, the list is that of all
+    /// namespaces.
+    fn path_of_params(&self, served: &Json) -> Result<Option<String>, Lack> {
+        let Need { kind, reference, .. } = self;
+        let is_wanted = |it: &&Json| text(&it["kind"]) == kind.kind && !text(&it["name"]).contains('/');
+        let found = elements(&served["resources"]).iter().find(is_wanted).ok_or(Lack::Kind)?;
+        let resource = HttpResource {
+            api_version: kind.api_version.clone(),
+            plural: text(&found["name"]).to_owned(),
+            is_namespaced: found["namespaced"] == true,
+            ..HttpResource::default()
+        };
+        if !resource.is_namespaced && !reference.namespace.is_empty() {
+            return Err(Lack::Scope);
+        }
+        if reference.parameter_not_found_action != ParameterNotFoundAction::Deny {
+            return Ok(None);
+        }
+        let (parameter, value) = match reference.selector.as_ref().map(LabelSelector::from_message) {
+            Some(Ok(selector)) => ("labelSelector", selector.to_string()),
+            Some(Err(_)) => return Ok(None),
+            None => ("fieldSelector", format!("metadata.name={}", reference.name)),
+        };
+        Ok(Some(resource.path(&reference.namespace, "", &[(parameter, value.as_str())])))
+    }
+
+    /// The sentence for the report.
+    pub fn warning(&self, lack: Lack) -> String {
+        let Need { policy_kind, policy, binding, kind: ParamKind { api_version, kind, .. }, reference } = self;
+        let advice = match lack {
+            Lack::Kind => {
+                format!("the cluster has no kind {kind} in {api_version}: correct paramKind, or add the kind")
+            }
+            Lack::Scope => format!("a {kind} has no namespace: remove paramRef.namespace"),
+            Lack::Object if reference.selector.is_some() => format!("paramRef selects no {kind}: create one"),
+            Lack::Object => {
+                let name = format!("{}/{}", reference.namespace, reference.name);
+                format!("its parameter, the {kind} {}, is missing: create it", name.trim_start_matches('/'))
+            }
+        };
+        format!(
+            "{policy_kind} {policy} with the binding {binding} refuses each write that it matches, because {advice}, \
+             or delete the binding"
+        )
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use minipod_proto::manifest;
+    use serde_json::json;
+
+    use super::*;
+
+    fn needs_of(policy_kind: Kind, is_marked: bool, on_failure: &str, reference: &str) -> Vec<Need> {
+        let binding_kind = Kind::from_name(&format!("{policy_kind}Binding")).expect("a kind");
+        let mut facts = Facts::default();
+        for (kind, spec) in [
+            (policy_kind, format!("failurePolicy: {on_failure}, paramKind: {{apiVersion: v1, kind: ConfigMap}}")),
+            (binding_kind, format!("policyName: a, paramRef: {{{reference}}}")),
+        ] {
+            let json = manifest::parse_value(&format!("{{kind: {kind}, metadata: {{name: a}}, spec: {{{spec}}}}}"));
+            let mut object = Object::from_json(kind, json.expect("YAML")).expect("an object");
+            if is_marked {
+                dormant::enforce(object.meta_mut().expect("metadata"));
+            }
+            facts.objects.insert(kind, Ok(vec![object]));
+        }
+        needs(&facts)
+    }
+
+    #[test]
+    fn only_a_policy_that_can_refuse_needs_its_parameters() {
+        for (kind, is_marked, on_failure, count) in [
+            (Kind::MutatingAdmissionPolicy, false, "Fail", 1),
+            (Kind::MutatingAdmissionPolicy, false, "Ignore", 0),
+            (Kind::ValidatingAdmissionPolicy, true, "Fail", 1),
+            (Kind::ValidatingAdmissionPolicy, true, "Ignore", 0),
+            (Kind::ValidatingAdmissionPolicy, false, "Fail", 0),
+        ] {
+            assert_eq!(needs_of(kind, is_marked, on_failure, "name: p").len(), count, "{kind} {on_failure}");
+        }
+    }
+
+    #[test]
+    fn the_binding_says_where_the_parameters_must_be() {
+        let named = "name: p, namespace: web, parameterNotFoundAction: Deny";
+        let (allowing, selecting) =
+            (named.replace("Deny", "Allow"), "selector: {matchLabels: {a: b}}, parameterNotFoundAction: Deny");
+        for (reference, served_kind, is_namespaced, want) in [
+            (named, "ConfigMap", true, "/api/v1/namespaces/web/configmaps/?fieldSelector=metadata.name%3Dp"),
+            (selecting, "ConfigMap", true, "/api/v1/configmaps/?labelSelector=a"),
+            (allowing.as_str(), "ConfigMap", true, "nowhere"),
+            (allowing.as_str(), "Other", true, "the cluster has no kind ConfigMap in v1"),
+            (named, "ConfigMap", false, "remove paramRef.namespace"),
+        ] {
+            let need = needs_of(Kind::MutatingAdmissionPolicy, false, "Fail", reference).remove(0);
+            let served =
+                json!({"resources": [{"name": "configmaps", "kind": served_kind, "namespaced": is_namespaced}]});
+            let found = match need.path_of_params(&served) {
+                Ok(path) => path.unwrap_or_else(|| "nowhere".to_owned()),
+                Err(lack) => need.warning(lack),
+            };
+            assert!(found.contains(want), "{reference}: {found}");
+        }
+    }
+}
