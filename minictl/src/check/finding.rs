@@ -8,6 +8,7 @@ pub const LISTED_KINDS: &[(Kind, &[Invariant])] = &[
     (Kind::ServiceCIDR, &[]),
     (Kind::Namespace, &[]),
     (Kind::Secret, &[]),
+    (Kind::Event, &[]),
     (Kind::CertificateSigningRequest, &[]),
     (Kind::HorizontalPodAutoscaler, &[]),
     (Kind::Ingress, &[]),

@@ -33,8 +33,12 @@ pub async fn look(client: &Client, facts: &mut Facts, only: Option<&BTreeSet<Sou
     };
     let read_objects = async {
         for &(kind, _) in LISTED_KINDS {
-            // No rule needs the other Secrets.
-            let fields = if kind == Kind::Secret { format!("type={TOKEN_SECRET}") } else { String::new() };
+            // No rule needs the other Secrets, or the events of pods.
+            let fields = match kind {
+                Kind::Secret => format!("type={TOKEN_SECRET}"),
+                Kind::Event => "involvedObject.kind!=Pod".to_owned(),
+                _ => String::new(),
+            };
             let list = client.list_objects(kind, &Query { fields, ..Query::all() }).await;
             let items = match list {
                 // An API server of an earlier release does not know these kinds.

@@ -2,7 +2,7 @@
 
 use std::str::FromStr;
 
-use clap::{ArgAction, Args};
+use clap::{ArgAction, ArgGroup, Args};
 use minipod_proto::quantity::Quantity;
 use minipod_proto::resize;
 use minipod_proto::v1::{Pod, ResizeRequest, ResourceRequirements, resize_request};
@@ -15,6 +15,7 @@ use crate::view::text;
 use crate::{containers, targets};
 
 #[derive(Debug, Args)]
+#[command(group(ArgGroup::new("amounts").required(true).multiple(true)))]
 pub struct ResizeArgs {
     /// The pod.
     pub pod: String,
@@ -25,10 +26,10 @@ pub struct ResizeArgs {
     #[arg(long, conflicts_with = "container")]
     pub whole_pod: bool,
     /// REQUEST, REQUEST:LIMIT or :LIMIT, such as 500m or 500m:2. A limit that was equal to the request changes with it.
-    #[arg(long, value_name = "CPU", required_unless_present = "memory")]
+    #[arg(long, value_name = "CPU", group = "amounts")]
     pub cpu: Option<Amounts>,
     /// REQUEST, REQUEST:LIMIT or :LIMIT, such as 256Mi or 256Mi:1Gi.
-    #[arg(long, value_name = "MEMORY")]
+    #[arg(long, value_name = "MEMORY", group = "amounts")]
     pub memory: Option<Amounts>,
     /// Let the server check everything except the free resources of the node, and store nothing.
     #[arg(long, value_parser = dry_run, value_name = "WHERE", num_args = 0..=1, require_equals = true,
@@ -154,5 +155,17 @@ mod tests {
         for bad in ["", ":", "x", "1:y", "1Gb"] {
             assert!(bad.parse::<Amounts>().is_err(), "{bad}");
         }
+    }
+
+    #[test]
+    fn one_of_the_two_amounts_is_enough() {
+        let parse = |line: &str| {
+            let command = ResizeArgs::augment_args(clap::Command::new("resize"));
+            command.try_get_matches_from(line.split(' ')).map(drop).map_err(|error| error.to_string())
+        };
+        for line in ["resize a --cpu=1", "resize a --memory=1Gi", "resize a --cpu=1 --memory=1Gi"] {
+            assert_eq!(parse(line), Ok(()));
+        }
+        assert!(parse("resize a").is_err_and(|error| error.contains("--cpu") && error.contains("--memory")));
     }
 }

@@ -10,6 +10,7 @@ pub mod gateway;
 pub mod helpers;
 pub mod outlook;
 pub mod progress;
+pub mod refusals;
 pub mod sidecar;
 pub mod table;
 pub mod text;

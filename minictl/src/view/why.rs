@@ -4,7 +4,7 @@ use std::fmt::Write as _;
 
 use minipod_proto::sleep::POD_CONDITION;
 use minipod_proto::v1::{ContainerStatus, Event, Node, NodeCondition, Pod, PodHelper, Time};
-use minipod_proto::{Phase, Resource};
+use minipod_proto::{Phase, Resource, resize};
 
 use super::pod_status::summary;
 use super::{age, columns, helpers, text, why_sleep};
@@ -26,6 +26,7 @@ pub fn why(pod: &Pod, reasons: Option<&str>, events: &[Event], now: Time) -> Str
     scheduling(&mut out, pod, reasons, now);
     containers(&mut out, pod);
     conditions(&mut out, pod, now);
+    unfinished_resize(&mut out, pod, now);
     if let Some(sleep) = why_sleep::of_pod(pod, now) {
         line(&mut out, 0, &sleep);
     }
@@ -235,6 +236,17 @@ fn conditions(out: &mut String, pod: &Pod, now: Time) {
     }
 }
 
+/// Adds a resize that waits for room, or that the node has not completed.
+fn unfinished_resize(out: &mut String, pod: &Pod, now: Time) {
+    for (kind, state) in [(resize::PENDING, "pending"), (resize::IN_PROGRESS, "in progress")] {
+        if let Some(condition) = pod.condition(kind).filter(|condition| condition.status == "True") {
+            let since = age::since(condition.last_transition_time, now);
+            let text = format!("a resize is {state} for {since}: {} {}", condition.reason, condition.message);
+            line(out, 0, text.trim_end_matches([' ', ':']));
+        }
+    }
+}
+
 fn line(out: &mut String, depth: usize, content: &str) {
     let _ = writeln!(out, "{}{}", "  ".repeat(depth), text::line(content));
 }
@@ -307,5 +319,20 @@ mod tests {
             .insert(minipod_proto::conditions::OUTSIDE_OF_RANGE.into(), "10.99.0.0/16".into());
         assert!(node_problems("a", Some(&outside), now).contains("outside of the cluster's 10.99.0.0/16"));
         assert!(node_problems("a", None, now).contains("does not exist"));
+    }
+
+    #[test]
+    fn an_unfinished_resize_is_told() {
+        for (kind, reason, message, want) in [
+            (resize::PENDING, "Deferred", "no room", "a resize is pending for 60s: Deferred no room\n"),
+            (resize::IN_PROGRESS, "", "", "a resize is in progress for 60s\n"),
+        ] {
+            let condition = serde_json::json!({"type": kind, "status": "True", "reason": reason, "message": message,
+                "lastTransitionTime": "2026-09-21T14:12:20Z"});
+            let json = serde_json::json!({"status": {"conditions": [condition]}});
+            let pod: Pod = serde_json::from_str(&json.to_string()).expect("a pod");
+            let text = why(&pod, None, &[], Time::from_unix(1_790_000_000, 0));
+            assert!(text.contains(want), "{text}");
+        }
     }
 }

@@ -18,12 +18,13 @@ mod workloads;
 
 use std::collections::HashMap;
 
-use minipod_proto::Resource;
 use minipod_proto::v1::pod_remains::{Cgroup, Process};
-use minipod_proto::v1::{Pod, PodRemains};
+use minipod_proto::v1::{Pod, PodRemains, object};
+use minipod_proto::{Kind, Resource};
 
 use super::facts::Facts;
 use super::finding::{Gap, Invariant, Judgement, LISTED_KINDS, Source};
+use crate::view::refusals;
 
 /// The invariants that can be checked completely only if every node reports on its kernel.
 const NEED_KERNELS: &[Invariant] = &[
@@ -56,6 +57,11 @@ pub fn judge(facts: &Facts) -> Judgement {
     placement::judge(facts, &mut out);
     workloads::judge(facts, &mut out);
     out.warnings.extend(facts.missing_params.iter().map(|(need, lack)| need.warning(*lack)));
+    let events = facts.objects_of(Kind::Event).iter().filter_map(|listed| match &listed.kind {
+        Some(object::Kind::Event(event)) => Some(event),
+        _ => None,
+    });
+    out.warnings.extend(refusals::lines(events, facts.store.now_ms));
     for (node, answer) in &facts.kernels {
         if let Err(why) = answer {
             let (source, text) = (Source::Node(node.clone()), format!("node {node}: {}", why.reason));

@@ -1,0 +1,59 @@
+//! Finds the workloads whose controller an admission policy or a webhook refuses. Only events can tell that, because
+//! the same policy may also refuse each write of the status.
+
+use std::collections::BTreeMap;
+
+use minipod_proto::v1::Event;
+
+use super::columns;
+
+/// A controller repeats a refused write, so an older event is about a refusal that has ended.
+const RECENT_MS: i64 = 5 * 60 * 1000;
+
+/// A sentence for each object whose newest event is a recent refusal.
+pub fn lines<'a>(events: impl IntoIterator<Item = &'a Event>, now_ms: i64) -> Vec<String> {
+    let seen_ms = |event: &Event| columns::last_seen(event).map_or(0, |time| time.unix_ms());
+    let mut newest: BTreeMap<String, &Event> = BTreeMap::new();
+    for event in events {
+        let Some(object) = &event.involved_object else { continue };
+        let name = format!("{} {}/{}", object.kind.to_ascii_lowercase(), object.namespace, object.name);
+        let known = newest.entry(name).or_insert(event);
+        if seen_ms(event) > seen_ms(known) {
+            *known = event;
+        }
+    }
+    newest.retain(|_, event| is_refusal(event) && now_ms - seen_ms(event) < RECENT_MS);
+    newest.iter().map(|(name, event)| format!("{name}: {}: {}", event.reason, event.message)).collect()
+}
+
+fn is_refusal(event: &Event) -> bool {
+    matches!(event.reason.as_str(), "FailedCreate" | "FailedUpdate" | "FailedRescale")
+        && ["denied request", "denied the request"].iter().any(|words| event.message.contains(words))
+}
+
+#[cfg(test)]
+mod tests {
+    use minipod_proto::v1::Time;
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn only_a_recent_refusal_without_a_later_event_counts() {
+        let event = |reason: &str, message: &str, second: i64| -> Event {
+            let json = json!({"involvedObject": {"kind": "ReplicaSet", "namespace": "n", "name": "a"},
+                "reason": reason, "message": message, "lastTimestamp": Time::from_unix(second, 0)});
+            serde_json::from_str(&json.to_string()).expect("an event")
+        };
+        let refusal = |second| event("FailedCreate", "policy 'p' denied request", second);
+        for (events, count) in [
+            (vec![event("SuccessfulCreate", "", 800), refusal(900)], 1),
+            (vec![refusal(900), event("SuccessfulCreate", "", 950)], 0),
+            (vec![refusal(600)], 0),
+            (vec![event("FailedCreate", "exceeded quota", 900)], 0),
+        ] {
+            let want = vec!["replicaset n/a: FailedCreate: policy 'p' denied request"; count];
+            assert_eq!(lines(&events, 1_000_000), want);
+        }
+    }
+}
