@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 
 use clap::Args;
 use minipod_client::Query;
-use minipod_proto::v1::{Explanation, Node, Pod};
+use minipod_proto::v1::{Event, Explanation, Node, Pod, Time};
 use minipod_proto::{Kind, node_loss, sidecars};
 
 use super::{events, scale::SCALABLE};
@@ -14,7 +14,7 @@ use crate::connection::Connection;
 use crate::console::{print, print_note, print_stderr};
 use crate::error::CliError;
 use crate::sleepers::{self, Sleeper};
-use crate::view::{claim_data, explanation, outlook, sidecar, text, why, why_held, why_workload};
+use crate::view::{claim_data, explanation, outlook, refusals, sidecar, text, why, why_held, why_workload};
 use crate::{fields, objects, targets};
 
 /// Maximum number of nodes that are read for a workload or a Service.
@@ -118,11 +118,25 @@ async fn explain_workload(connection: &Connection, word: &str) -> Result<(), Cli
     }
     let events = events::readable(connection, &object).await?;
     let mut lines = why_workload::lines(kind, &object, &pods, &events);
+    if kind == Kind::Deployment && !fields::conditions(&object).iter().any(|it| it.r#type == "ReplicaFailure") {
+        let refused = refused_sets(connection, &object.meta().name).await;
+        lines.splice(1..1, refused.iter().map(|line| format!("  {line}")));
+    }
     why_held::add_to(&mut lines, &object, &pods, &events);
     super::why_sleep::add_to(&mut lines, connection, &object, &pods).await;
     lines.extend(super::why_placement::one_node(connection, kind, &pods).await);
     lines.extend(cut_off_nodes(connection, &pods).await);
     print_lines(&lines)
+}
+
+/// The refusals that the ReplicaSets of a Deployment get. Empty if the user may not read events.
+async fn refused_sets(connection: &Connection, deployment: &str) -> Vec<String> {
+    let query = Query::namespace(&connection.namespace).with_fields("involvedObject.kind=ReplicaSet");
+    let events = connection.client.list::<Event>(&query).await.map(|list| list.items).unwrap_or_default();
+    let is_own = |name: &str| name.rsplit_once('-').is_some_and(|(owner, _)| owner == deployment);
+    let own = events.iter().filter(|event| event.involved_object.as_ref().is_some_and(|set| is_own(&set.name)));
+    let now: Time = minipod_clock::now().into();
+    refusals::lines(own, now.unix_ms())
 }
 
 fn print_lines(lines: &[String]) -> Result<(), CliError> {
