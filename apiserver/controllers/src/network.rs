@@ -49,8 +49,10 @@ pub fn route(key: &str, slices: &[SharedObject], view: &dyn ClusterView) -> Opti
     let spec = &service.spec;
     let is_enforced = service_traffic::has_traffic_mark(service.meta());
     let wake_timeout_s = slices.iter().filter_map(|slice| sleep::wake_timeout_of(slice.meta())).max();
+    // The endpoints of a headless Service are only for DNS.
+    let used = slices.iter().filter(|slice| spec.is_headless() || !service_traffic::is_slice_unproxied(slice.meta()));
     // A connection that can wait for the next pod needs no ending one.
-    let endpoints = endpoints(&spec.ports, slices, wake_timeout_s.is_none());
+    let endpoints = endpoints(&spec.ports, used, wake_timeout_s.is_none());
     let mut route = ServiceRoute {
         key: key.to_owned(),
         cluster_ip: spec.cluster_ip.clone(),
@@ -87,9 +89,13 @@ fn routed_port(port: &ServicePort) -> service_route::Port {
 
 /// The ready IPv4 endpoints, ordered by the text of their addresses. `with_ending` adds the terminating ones that still
 /// serve.
-fn endpoints(ports: &[ServicePort], slices: &[SharedObject], with_ending: bool) -> Vec<HintedEndpoint> {
+fn endpoints<'a>(
+    ports: &[ServicePort],
+    slices: impl Iterator<Item = &'a SharedObject>,
+    with_ending: bool,
+) -> Vec<HintedEndpoint> {
     let mut endpoints = Vec::new();
-    for slice in slices.iter().filter_map(SharedObject::content::<EndpointSlice>) {
+    for slice in slices.filter_map(SharedObject::content::<EndpointSlice>) {
         if slice.address_type != AddressType::IPv4 {
             continue;
         }
@@ -256,6 +262,25 @@ mod tests {
                 let route = route_of(&meta, spec, "on", &[]);
                 assert_eq!((route.health_check_node_port, route.is_of_other_proxy), want);
             }
+        }
+    }
+
+    #[test]
+    fn a_slice_with_the_headless_label_serves_only_a_headless_service() {
+        let label = "service.kubernetes.io/headless: ''";
+        for (ip, labels, mark, want) in [
+            ("10.43.0.9", label, MARK, 0),
+            ("10.43.0.9", label, "", 1),
+            ("10.43.0.9", "", MARK, 1),
+            ("None", label, MARK, 1),
+        ] {
+            let service =
+                object(Kind::Service, &format!("{{metadata: {{namespace: n, name: s}}, spec: {{clusterIP: {ip}}}}}"));
+            let view = Objects([((Kind::Service, service.key()), service)].into());
+            let meta = format!("name: s, labels: {{{labels}}}, annotations: {{{mark}}}");
+            let slice = format!("{{metadata: {{{meta}}}, addressType: IPv4, endpoints: [{{addresses: [10.42.0.9]}}]}}");
+            let found = route("n/s", &[object(Kind::EndpointSlice, &slice)], &view).expect("a route");
+            assert_eq!(found.endpoints.len(), want, "{ip} {meta}");
         }
     }
 

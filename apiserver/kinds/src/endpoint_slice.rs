@@ -1,12 +1,64 @@
 //! The strategy of EndpointSlices.
 
+use minipod_api_types::service_traffic::{HEADLESS, TRAFFIC_MARK, has_traffic_mark};
 use minipod_proto::{sleep::WAKE_TIMEOUT, sleep_ignore::OF_SLICE};
 
-use crate::{Generation, KindFacts, shared::records};
+use crate::{Generation, KindFacts, ObjectDraft, WriteContext, shared::records, strategy::Strategy};
 
-pub const FACTS: KindFacts = KindFacts {
-    generation: Generation::CountsSpec,
-    immutable: &["addressType"],
-    record_annotations: &[WAKE_TIMEOUT, OF_SLICE, records::COPIED_LABELS, records::COPIED_ANNOTATIONS],
-    ..KindFacts::DEFAULT
-};
+pub struct EndpointSliceStrategy;
+
+impl Strategy for EndpointSliceStrategy {
+    type Resource = ObjectDraft;
+    const FACTS: KindFacts = KindFacts {
+        generation: Generation::CountsSpec,
+        immutable: &["addressType"],
+        record_annotations: &[WAKE_TIMEOUT, OF_SLICE, records::COPIED_LABELS, records::COPIED_ANNOTATIONS],
+        ..KindFacts::DEFAULT
+    };
+
+    /// Gives the label [`HEADLESS`] its effect. Only a client's write does so, because the controller also copies the
+    /// label from a Service on which it has no effect yet.
+    fn prepare_write(&self, old: Option<&ObjectDraft>, new: &mut ObjectDraft, context: &WriteContext) {
+        let counts = context.client.is_some() || old.is_some_and(|old| has_traffic_mark(old.meta()));
+        let meta = new.meta_mut();
+        if counts && meta.labels.contains_key(HEADLESS) {
+            meta.annotations.insert(TRAFFIC_MARK.to_owned(), "true".to_owned());
+        } else {
+            meta.annotations.remove(TRAFFIC_MARK);
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use minipod_identity::User;
+    use minipod_proto::{Kind, v1::Object};
+
+    use super::*;
+    use crate::{Subresource, on_objects};
+
+    fn slice(has_label: bool, has_mark: bool) -> Object {
+        let mut slice = Object::empty(Kind::EndpointSlice);
+        let meta = slice.meta_mut().expect("metadata");
+        meta.labels.extend(has_label.then(|| (HEADLESS.to_owned(), String::new())));
+        meta.annotations.extend(has_mark.then(|| (TRAFFIC_MARK.to_owned(), "true".to_owned())));
+        slice
+    }
+
+    #[test]
+    fn only_a_client_gives_the_headless_label_its_effect() {
+        let user = User::default();
+        for (client, was_marked, has_label, want) in [
+            (Some(&user), false, true, true),
+            (Some(&user), true, false, false),
+            (None, false, true, false),
+            (None, true, true, true),
+        ] {
+            let context = WriteContext { client, ..WriteContext::default() };
+            let mut new = slice(has_label, !want);
+            on_objects::prepare_update(&slice(true, was_marked), &mut new, Subresource::None, &context)
+                .expect("prepared");
+            assert_eq!(has_traffic_mark(new.meta()), want, "{} {was_marked} {has_label}", client.is_some());
+        }
+    }
+}

@@ -120,7 +120,7 @@ fn strategy_of(kind: Kind) -> &'static dyn AnyStrategy {
         Kind::PodTemplate => &pod_template::FACTS,
         Kind::ComponentStatus => &component_status::FACTS,
         Kind::Endpoints => &endpoints::FACTS,
-        Kind::EndpointSlice => &endpoint_slice::FACTS,
+        Kind::EndpointSlice => &endpoint_slice::EndpointSliceStrategy,
         Kind::Ingress => &ingress::FACTS,
         Kind::IngressClass => &ingress_class::FACTS,
         Kind::IPAddress => &ip_address::FACTS,

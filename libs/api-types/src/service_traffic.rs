@@ -69,6 +69,13 @@ pub fn other_proxy(service: &ObjectMeta) -> Option<&'static str> {
     other_proxy_label(service).filter(|_| has_traffic_mark(service))
 }
 
+/// Whether the nodes send no connections for a Service's addresses to the endpoints of this EndpointSlice. As with a
+/// Service, the label [`HEADLESS`] needs the mark.
+#[must_use]
+pub fn is_slice_unproxied(slice: &ObjectMeta) -> bool {
+    slice.labels.contains_key(HEADLESS) && has_traffic_mark(slice)
+}
+
 fn other_proxy_label(service: &ObjectMeta) -> Option<&'static str> {
     OTHER_PROXY_LABELS.into_iter().find(|label| service.labels.contains_key(*label))
 }
