@@ -107,6 +107,9 @@ impl<S: Service<Request<Body>, Response = Response<Body>, Error = Infallible>> G
         let begun = Instant::now();
         let (mut head, mut body) = request.into_parts();
         let is_grpc = is_grpc(&head.headers);
+        if !is_grpc && let Some(refusal) = plain_http::refusal_of_timeout(&head.method, &head.uri) {
+            return Ok(shared.metrics.observe(&head, None, begun).finish(refusal));
+        }
         if !is_grpc && let Some(answer) = plain_http::public(&head.uri, shared.access.cache.trouble()) {
             let answer = Box::pin(shared.access.refusal_of_version(&head)).await.unwrap_or(answer);
             return Ok(shared.metrics.observe(&head, None, begun).finish(answer));

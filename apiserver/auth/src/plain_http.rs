@@ -1,11 +1,11 @@
 //! Answers to the HTTP requests that need no role: the version, the health of the server, and the keys of tokens.
 
-use minipod_apiserver_http::{Answer, answer};
+use minipod_apiserver_http::{Answer, Call, Failure, Query, answer};
 use minipod_component_base::version;
 use minipod_identity::token::{API, TokenKey};
-use minipod_proto::api_level::MINOR;
+use minipod_proto::{api_level::MINOR, duration};
 use serde_json::json;
-use tonic::codegen::http::Uri;
+use tonic::codegen::http::{Method, Uri};
 
 /// The path of the document that describes the issuer of service account tokens (OpenID Connect Discovery).
 pub const ISSUER: &str = "/.well-known/openid-configuration";
@@ -31,6 +31,17 @@ pub fn with_login(path: &str, tokens: Option<&TokenKey>) -> Option<Answer> {
         KEYS => Some(answer::json(200, &tokens.public_keys())),
         _ => None,
     }
+}
+
+/// The answer to a request whose parameter `timeout` is no duration. A long call may pass the parameter on to another
+/// server, so it is not checked.
+#[must_use]
+pub fn refusal_of_timeout(method: &Method, uri: &Uri) -> Option<Answer> {
+    let query = Query::parse(uri.query().filter(|query| query.contains("timeout="))?);
+    let text = Some(query.text("timeout")).filter(|text| !text.is_empty())?;
+    let wrong = duration::parse(text.strip_prefix(['-', '+']).unwrap_or(text)).err()?;
+    let is_long = Call::parse(method, uri).is_some_and(|call| call.is_long());
+    (!is_long).then(|| Failure::bad_request(format!("invalid timeout specified in the request URL: {wrong}")).answer())
 }
 
 /// The answer to a request for a path that needs no login, as in Kubernetes; `None` for other paths. `trouble`: the
@@ -111,6 +122,21 @@ pub fn version() -> serde_json::Value {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_timeout_must_be_a_duration() {
+        for (uri, code) in [
+            ("/version?timeout=invalid", Some(400)),
+            ("/api/v1/pods?limit=1&timeout=1x", Some(400)),
+            ("/version?timeout=1m30s", None),
+            ("/version?timeout=-1s", None),
+            ("/version?timeout=", None),
+            ("/api/v1/namespaces/a/pods/b/proxy/c?timeout=never", None),
+        ] {
+            let answer = refusal_of_timeout(&Method::GET, &Uri::from_static(uri));
+            assert_eq!(answer.map(|answer| answer.status().as_u16()), code, "{uri}");
+        }
+    }
 
     #[test]
     fn only_the_checks_of_the_store_fail_without_it() {

@@ -9,7 +9,9 @@ use crate::Failure;
 pub struct Query(Vec<(String, String)>);
 
 impl Query {
-    pub(super) fn parse(text: &str) -> Query {
+    /// Decodes the part of a URL after the `?`.
+    #[must_use]
+    pub fn parse(text: &str) -> Query {
         Query(form_urlencoded::parse(text.as_bytes()).into_owned().collect())
     }
 
