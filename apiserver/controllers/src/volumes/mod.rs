@@ -20,8 +20,8 @@ use minipod_proto::{
     Resource,
     v1::{Object, PersistentVolumeClaim, Time},
 };
-pub use minipod_volume_binding::{StorageQuery, removal::keeps_claim};
 use minipod_volume_binding::{StorageIndex, volume::BOUND_BY_CONTROLLER};
+pub use minipod_volume_binding::{StorageQuery, removal::keeps_claim};
 
 pub use self::{notices::Notice, triggers::binding_tasks_after};
 use crate::ClusterView;
