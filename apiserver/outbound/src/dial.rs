@@ -64,6 +64,20 @@ pub enum CallError {
     Json(#[from] serde_json::Error),
 }
 
+impl CallError {
+    /// Kubernetes' reason for an APIService whose check has failed with this error.
+    #[must_use]
+    pub fn unavailable_reason(&self) -> &'static str {
+        match self {
+            Self::Cluster(ApiError::NotFound { kind: minipod_proto::Kind::Service, .. }) => "ServiceNotFound",
+            Self::Cluster(ApiError::Unavailable(why)) if why.ends_with(crate::pod_connection::READY_POD) => {
+                "MissingEndpoints"
+            }
+            _ => "FailedDiscoveryCheck",
+        }
+    }
+}
+
 /// The settings for TLS to a server.
 pub(crate) struct TlsSettings<'a> {
     pub host: &'a str,

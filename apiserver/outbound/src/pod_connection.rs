@@ -28,6 +28,8 @@ use crate::Outbound;
 
 /// Maximum size of a piece of data on its way to a pod.
 const PIECE_BYTES: usize = 32 << 10;
+/// What a Service lacks if none of its pods is ready. The error's message ends with it.
+pub(crate) const READY_POD: &str = "ready pod";
 
 impl Outbound {
     /// Chooses a ready pod of a Service at random. `port` is the number or the name of a port of the Service; empty:
@@ -54,7 +56,7 @@ impl Outbound {
         let pods = entries.iter().filter_map(|entry| entry.object.as_pod());
         let ready: Vec<&Pod> = pods.filter(|pod| pod.condition_true("Ready") && !pod.is_terminating()).collect();
         let random = usize::from(uuid::Uuid::new_v4().as_bytes()[0]);
-        let chosen = random.checked_rem(ready.len()).ok_or_else(|| lacks("ready pod"))?;
+        let chosen = random.checked_rem(ready.len()).ok_or_else(|| lacks(READY_POD))?;
         let target = match meant.target_port() {
             IntOrString::Int(number) => number.to_string(),
             IntOrString::String(name) => name.clone(),

@@ -109,7 +109,7 @@ impl ApiServiceController {
                     served = Some((server.api_version.clone(), resources));
                     ("True", "Passed", "all checks passed".to_owned())
                 }
-                Ok(Err(error)) => ("False", "FailedDiscoveryCheck", error.to_string()),
+                Ok(Err(error)) => ("False", error.unavailable_reason(), error.to_string()),
                 Err(_) => ("False", "FailedDiscoveryCheck", format!("no answer within {} s", TIMEOUT.as_secs())),
             },
         };

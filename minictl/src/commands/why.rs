@@ -84,8 +84,8 @@ pub async fn run(connection: &Connection, options: &WhyArgs) -> Result<(), CliEr
 async fn explain_workload(connection: &Connection, word: &str) -> Result<(), CliError> {
     let others = [Kind::DaemonSet, Kind::Job, Kind::CronJob, Kind::HorizontalPodAutoscaler, Kind::Service, Kind::Pod];
     let named = targets::OneObjectArgs { object: vec![word.to_owned()] };
-    let kinds =
-        [&SCALABLE[..], &others, &sidecars::KINDS, &why_held::CONTAINERS, &[Kind::PersistentVolumeClaim, Kind::Node]];
+    let without_pods = [Kind::PersistentVolumeClaim, Kind::Node, Kind::APIService];
+    let kinds = [&SCALABLE[..], &others, &sidecars::KINDS, &why_held::CONTAINERS, &without_pods];
     let (kind, object) = named.get(connection, &kinds.concat()).await?;
     if let Some(node) = object.as_node() {
         let name = &object.meta().name;
@@ -104,6 +104,9 @@ async fn explain_workload(connection: &Connection, word: &str) -> Result<(), Cli
             lines.extend(why_held::claim_deletion(claim, &pods.map(|list| list.items).unwrap_or_default()));
         }
         return print_lines(&lines);
+    }
+    if kind == Kind::APIService {
+        return print_lines(&[why_workload::api_service(&object)]);
     }
     if let Some(found) = objects::sidecar(&object)? {
         return print_lines(&sidecar::why::lines(&found));

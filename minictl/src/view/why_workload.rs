@@ -42,12 +42,24 @@ pub fn lines(kind: Kind, object: &Object, pods: &[Pod], events: &[Event]) -> Vec
     lines.extend((troubled.len() > PODS).then(|| format!("  {} more pods are not ready", troubled.len() - PODS)));
     // Events may be up to an hour old and out of date, so only the newest event is considered.
     let last = events.iter().max_by_key(|event| columns::last_seen(event).map(|time| time.unix_ms()));
-    lines.extend(
-        last.filter(|event| event.r#type == "Warning")
-            .map(|event| format!("  last event: {}: {}", event.reason, event.message)),
-    );
+    if let Some(event) = last.filter(|event| event.r#type == "Warning") {
+        let warning = format!("{}: {}", event.reason, event.message);
+        if !lines.iter().any(|line| line.ends_with(&warning)) {
+            lines.push(format!("  last event: {warning}"));
+        }
+    }
     lines.extend(troubled.first().map(|(pod, _)| format!("more: minictl why {}", pod.name())));
     lines
+}
+
+/// Says whether the server of an APIService answers, and why not.
+pub fn api_service(object: &Object) -> String {
+    let state = match fields::conditions(object).into_iter().find(|condition| condition.r#type == "Available") {
+        None => "has not been checked yet".to_owned(),
+        Some(available) if available.status == "True" => "is available".to_owned(),
+        Some(down) => format!("is not available: {}: {}", down.reason, down.message),
+    };
+    format!("apiservice {}: {state}", object.meta().name)
 }
 
 fn is_problem(condition: &StatusCondition) -> bool {
