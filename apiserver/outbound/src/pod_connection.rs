@@ -28,7 +28,7 @@ use crate::Outbound;
 
 /// Maximum size of a piece of data on its way to a pod.
 const PIECE_BYTES: usize = 32 << 10;
-/// What a Service lacks if none of its pods is ready. The error's message ends with it.
+/// The end of the error for a Service that has no ready pod.
 pub(crate) const READY_POD: &str = "ready pod";
 
 impl Outbound {
