@@ -96,7 +96,7 @@ fn resizable_names(quantities: &Quantities) -> Vec<&str> {
 }
 
 /// Raises the resources `names` of `desired` to the largest amount in `others`. If `with_spec` is false and there are
-/// others, the desired amount does not count.
+/// others, the desired CPU and memory do not count.
 fn largest<'a>(
     mut desired: Resources,
     mut with_spec: bool,
@@ -106,7 +106,7 @@ fn largest<'a>(
     for other in others {
         let other = Resources::from_map(other)?;
         for name in names {
-            let least = if with_spec { desired.get(name) } else { 0 };
+            let least = if with_spec || !is_resizable(name) { desired.get(name) } else { 0 };
             desired.set(name, other.get(name).max(least));
         }
         with_spec = true;
@@ -119,18 +119,16 @@ fn largest<'a>(
 fn largest_requests(pod: &Pod, with_spec: bool) -> Result<Resources, ResourceError> {
     let status = pod.status();
     let all = requests_by(pod.spec(), crate::helpers::outgoing_requests(pod.spec())?, &|container: &Container| {
-        let mut largest = container_requests(container)?;
+        let desired = container_requests(container)?;
         // The status of a helper may be that of its outgoing version.
         let found = differing_status(status, container).filter(|_| pod.spec().helper(&container.name).is_none());
-        let Some(found) = found else { return Ok(largest) };
-        let actual = found.resources.as_ref().map(|all| &all.requests);
-        if !with_spec {
-            (largest.cpu_milli, largest.memory_bytes) = (0, 0);
-        }
-        for map in [Some(&found.allocated_resources), actual].into_iter().flatten() {
-            largest = largest.max(&Resources::from_map(map)?);
-        }
-        Ok(largest)
+        let Some(found) = found else { return Ok(desired) };
+        let in_force = found.resources.as_ref().map(|all| &all.requests);
+        let others = std::iter::once(&found.allocated_resources).chain(in_force);
+        // Every resource in the status counts, because the stored ledgers were computed with this rule.
+        let mut names: Vec<&str> = vec![CPU, MEMORY];
+        names.extend(others.clone().flatten().map(|(name, _)| name.as_str()));
+        largest(desired, with_spec, &names, others)
     })?;
     largest_pod_level(pod, all, with_spec)
 }
