@@ -90,7 +90,8 @@ impl Invariant {
 pub enum Source {
     /// The lists that the API servers serve from their caches.
     Lists,
-    /// The objects of the kinds in [`LISTED_KINDS`]. Every look reads them.
+    /// The objects of the kinds in [`LISTED_KINDS`]. Every look reads them, but events and roles only until
+    /// their lists have come.
     Objects,
     /// The members of the store.
     Members,

@@ -18,11 +18,15 @@ use super::params;
 /// server also limits the requests that wait for nodes to 1,024, for all users together.
 const NODES_AT_ONCE: usize = 64;
 
+/// These lists can be long and give only warnings, so one answer is enough for a whole check.
+const LISTED_ONCE: [Kind; 3] = [Kind::Event, Kind::Role, Kind::ClusterRole];
+
 /// Updates `facts`: reads the store, and then the sources in `only`, or all sources if `only` is `None`.
 pub async fn look(client: &Client, facts: &mut Facts, only: Option<&BTreeSet<Source>>) -> Result<(), ClientError> {
     // Frees the previous copy first, so that a large store is not in memory twice.
     facts.store = Stored::default();
     facts.store = stored(client).await?;
+    let had_policies = params::has_policies(facts);
     let Facts { store, objects, lists, members, kernels, .. } = facts;
     let is_wanted = |source: Source| only.is_none_or(|only| only.contains(&source));
     kernels.retain(|name, _| store.nodes.contains_key(name));
@@ -33,6 +37,9 @@ pub async fn look(client: &Client, facts: &mut Facts, only: Option<&BTreeSet<Sou
     };
     let read_objects = async {
         for &(kind, _) in LISTED_KINDS {
+            if LISTED_ONCE.contains(&kind) && matches!(objects.get(&kind), Some(Ok(_))) {
+                continue;
+            }
             // No rule needs the other Secrets, or the events of pods.
             let fields = match kind {
                 Kind::Secret => format!("type={TOKEN_SECRET}"),
@@ -58,8 +65,11 @@ pub async fn look(client: &Client, facts: &mut Facts, only: Option<&BTreeSet<Sou
     let read_kernels = futures_util::stream::iter(requests).buffer_unordered(NODES_AT_ONCE).collect::<Vec<_>>();
     let ((), (), (), answers) = tokio::join!(read_objects, read_lists, read_members, read_kernels);
     kernels.extend(answers);
-    let needs = params::needs(facts);
-    facts.missing_params = params::missing(client, needs).await;
+    // Missing parameters give only warnings, so the checker asks again only if a list of policies has failed.
+    if !had_policies {
+        let needs = params::needs(facts);
+        facts.missing_params = params::missing(client, needs).await;
+    }
     Ok(())
 }
 

@@ -7,12 +7,40 @@ use minipod_api_types::{
     ParameterNotFoundAction, ValidatingAdmissionPolicy, ValidatingAdmissionPolicyBinding, dormant,
 };
 use minipod_client::{Client, HttpRequest, Operation};
-use minipod_kube_schema::{elements, openapi::prefix, text};
+use minipod_kube_schema::openapi::prefix;
 use minipod_proto::{Kind, selector::LabelSelector, v1::Object};
-use serde_json::Value as Json;
+use serde::{Deserialize, de::IgnoredAny};
 
 use super::facts::Facts;
 use crate::resources::HttpResource;
+
+/// The kinds of the policies, each with the kind of its bindings.
+const POLICY_KINDS: [(Kind, Kind); 2] = [
+    (Kind::MutatingAdmissionPolicy, Kind::MutatingAdmissionPolicyBinding),
+    (Kind::ValidatingAdmissionPolicy, Kind::ValidatingAdmissionPolicyBinding),
+];
+
+/// Kubernetes' APIResourceList: the resources of one API version.
+#[derive(Deserialize)]
+struct ResourceList {
+    /// The server of an APIService may write an empty list as `null`.
+    resources: Option<Vec<ServedResource>>,
+}
+
+#[derive(Default, Deserialize)]
+#[serde(default)]
+struct ServedResource {
+    /// The plural, or `PLURAL/SUBRESOURCE`.
+    name: String,
+    kind: String,
+    namespaced: bool,
+}
+
+/// A list of objects of any kind.
+#[derive(Deserialize)]
+struct ParamList {
+    items: Option<Vec<IgnoredAny>>,
+}
 
 /// A binding with parameters, whose policy refuses a write if it fails.
 #[derive(Debug)]
@@ -35,13 +63,16 @@ pub enum Lack {
     Object,
 }
 
+/// Whether the facts have all lists of policies and bindings.
+pub fn has_policies(facts: &Facts) -> bool {
+    let is_listed = |kind: Kind| matches!(facts.objects.get(&kind), Some(Ok(_)));
+    POLICY_KINDS.into_iter().all(|(policy_kind, binding_kind)| is_listed(policy_kind) && is_listed(binding_kind))
+}
+
 /// The bindings that depend on parameters.
 pub fn needs(facts: &Facts) -> Vec<Need> {
     let mut all = Vec::new();
-    for (policy_kind, binding_kind) in [
-        (Kind::MutatingAdmissionPolicy, Kind::MutatingAdmissionPolicyBinding),
-        (Kind::ValidatingAdmissionPolicy, Kind::ValidatingAdmissionPolicyBinding),
-    ] {
+    for (policy_kind, binding_kind) in POLICY_KINDS {
         let is_mutating = policy_kind == Kind::MutatingAdmissionPolicy;
         let has_effect = |object: &&Object| is_mutating || dormant::is_enforced(object.meta());
         let mut kinds: HashMap<&str, ParamKind> = HashMap::new();
@@ -87,7 +118,7 @@ pub async fn missing(client: &Client, needs: Vec<Need>) -> Vec<(Need, Lack)> {
 async fn find_lack(client: &Client, need: &Need) -> Option<Lack> {
     let request = HttpRequest::get(prefix(&need.kind.api_version));
     let served = match client.http(Operation::new("list", "the kinds"), &request).await {
-        Ok(served) => served,
+        Ok(served) => serde_json::from_value::<ResourceList>(served).ok()?,
         Err(error) => return error.is_not_found().then_some(Lack::Kind),
     };
     let request = match need.path_of_params(&served) {
@@ -95,21 +126,22 @@ async fn find_lack(client: &Client, need: &Need) -> Option<Lack> {
         Err(lack) => return Some(lack),
     };
     let list = client.http(Operation::new("list", "the parameters of a policy"), &request).await.ok()?;
-    elements(&list["items"]).is_empty().then_some(Lack::Object)
+    let list: ParamList = serde_json::from_value(list).ok()?;
+    list.items.unwrap_or_default().is_empty().then_some(Lack::Object)
 }
 
 impl Need {
     /// The path of the list that must not be empty; `None` if the binding also works without parameters. `served` has
     /// the resources of the parameters' API version. Without a namespace in the binding, the list is that of all
     /// namespaces.
-    fn path_of_params(&self, served: &Json) -> Result<Option<String>, Lack> {
+    fn path_of_params(&self, served: &ResourceList) -> Result<Option<String>, Lack> {
         let Need { kind, reference, .. } = self;
-        let is_wanted = |it: &&Json| text(&it["kind"]) == kind.kind && !text(&it["name"]).contains('/');
-        let found = elements(&served["resources"]).iter().find(is_wanted).ok_or(Lack::Kind)?;
+        let is_wanted = |resource: &&ServedResource| resource.kind == kind.kind && !resource.name.contains('/');
+        let found = served.resources.iter().flatten().find(is_wanted).ok_or(Lack::Kind)?;
         let resource = HttpResource {
             api_version: kind.api_version.clone(),
-            plural: text(&found["name"]).to_owned(),
-            is_namespaced: found["namespaced"] == true,
+            plural: found.name.clone(),
+            is_namespaced: found.namespaced,
             ..HttpResource::default()
         };
         if !resource.is_namespaced && !reference.namespace.is_empty() {
@@ -199,6 +231,7 @@ mod tests {
             let need = needs_of(Kind::MutatingAdmissionPolicy, false, "Fail", reference).remove(0);
             let served =
                 json!({"resources": [{"name": "configmaps", "kind": served_kind, "namespaced": is_namespaced}]});
+            let served: ResourceList = serde_json::from_value(served).expect("a list of resources");
             let found = match need.path_of_params(&served) {
                 Ok(path) => path.unwrap_or_else(|| "nowhere".to_owned()),
                 Err(lack) => need.warning(lack),
