@@ -1,17 +1,17 @@
-//! Decides which ServiceCIDRs give addresses to Services, and the status and the finalizer of each.
+//! Lists the ServiceCIDRs that give addresses to Services, and decides the status and the finalizer of each.
 //!
-//! The ServiceCIDR [`DEFAULT_SERVICE_CIDR`] only shows the cluster's setting. All others are *further ranges*.
+//! The ServiceCIDR `kubernetes` only shows the cluster's setting. All others are *further ranges*.
 
 use std::{collections::BTreeSet, net::Ipv4Addr};
 
 use minipod_api_types::{
-    Service, ServiceCIDR, SharedObject, TypedObject,
-    dormant::{self, DEFAULT_SERVICE_CIDR},
+    Service, ServiceCIDR, SharedObject,
+    service_cidr::{is_further, usable_network},
 };
 use minipod_proto::{
     Kind,
-    cidr::{self, Ipv4Net},
-    v1::{Object, ObjectMeta, Time},
+    cidr::Ipv4Net,
+    v1::{Object, Time},
 };
 use serde_json::json;
 
@@ -19,13 +19,6 @@ use crate::{ClusterView, Conditions, owner::StoredDocument};
 
 /// Keeps a deleted ServiceCIDR while a Service needs it.
 const PROTECTION: &str = "networking.k8s.io/service-cidr-finalizer";
-/// The addresses of this machine, loopback, link-local and multicast.
-const SPECIAL: [Ipv4Net; 4] = [
-    Ipv4Net::new_assert(Ipv4Addr::UNSPECIFIED, 8),
-    Ipv4Net::new_assert(Ipv4Addr::new(127, 0, 0, 0), 8),
-    Ipv4Net::new_assert(Ipv4Addr::new(169, 254, 0, 0), 16),
-    Ipv4Net::new_assert(Ipv4Addr::new(224, 0, 0, 0), 4),
-];
 
 /// The IPv4 range of a ServiceCIDR that has an effect.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -53,7 +46,8 @@ pub fn further_ranges(view: &dyn ClusterView, pods: Ipv4Net) -> Vec<FurtherRange
     let all = view.list_typed::<ServiceCIDR>("").into_iter().filter(|stored| is_further(stored.meta()));
     let usable = all.filter_map(|stored| {
         let is_terminating = stored.meta().deletion_timestamp.is_some();
-        Some(FurtherRange { name: stored.name().to_owned(), network: network_of(&stored, pods).ok()?, is_terminating })
+        let network = usable_network(&stored, pods).ok()?;
+        Some(FurtherRange { name: stored.name().to_owned(), network, is_terminating })
     });
     usable.collect()
 }
@@ -73,35 +67,13 @@ fn cluster_ip(service: &SharedObject) -> Option<Ipv4Addr> {
     service.content::<Service>()?.spec.cluster_ip.parse().ok()
 }
 
-fn is_further(meta: &ObjectMeta) -> bool {
-    meta.name != DEFAULT_SERVICE_CIDR && dormant::is_enforced(meta)
-}
-
-/// The error says why Services get no address from the ServiceCIDR.
-fn network_of(stored: &TypedObject<ServiceCIDR>, pods: Ipv4Net) -> Result<Ipv4Net, String> {
-    let Some(network) = stored.spec.cidrs.iter().find_map(|text| cidr::parse_v4(text)).map(|it| it.trunc()) else {
-        return Err("spec.cidrs: want a range of IPv4, because this cluster has no IPv6".to_owned());
-    };
-    let overlaps = |other: &Ipv4Net| other.contains(&network) || network.contains(other);
-    let wanted = if !(8..=30).contains(&network.prefix_len()) {
-        "a prefix of 8 to 30 bits".to_owned()
-    } else if overlaps(&pods) {
-        format!("a range outside of {pods}, the range of pods")
-    } else if let Some(special) = SPECIAL.into_iter().find(overlaps) {
-        format!("a range outside of {special}, whose addresses have a special meaning")
-    } else {
-        return Ok(network);
-    };
-    Err(format!("spec.cidrs: found {network}: want {wanted}"))
-}
-
 /// The next write of the ServiceCIDR with this name, if it needs one. `pods` and `services` are the ranges of the
 /// cluster's settings.
 #[must_use]
 pub fn next_step(name: &str, view: &dyn ClusterView, pods: Ipv4Net, services: Ipv4Net, now: Time) -> Option<RangeStep> {
     let typed = view.get_typed::<ServiceCIDR>(name).filter(|stored| is_further(stored.meta()))?;
     let stored = StoredDocument::of(typed.object().clone())?;
-    let network = network_of(&typed, pods);
+    let network = usable_network(&typed, pods);
     let mut finalizers = stored.meta().finalizers.clone();
     let (status, reason, message) = if stored.is_terminating() {
         let others = further_ranges(view, pods).into_iter().filter(|range| !range.is_terminating);
@@ -145,7 +117,7 @@ fn first_user(view: &dyn ClusterView, network: Ipv4Net, lasting: &[Ipv4Net]) -> 
 
 #[cfg(test)]
 mod tests {
-    use minipod_proto::manifest;
+    use minipod_proto::{cidr, manifest};
 
     use super::*;
     use crate::fake::Objects;

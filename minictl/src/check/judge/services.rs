@@ -3,7 +3,7 @@
 
 use std::net::Ipv4Addr;
 
-use minipod_api_types::{Service, ServiceCIDR, dormant};
+use minipod_api_types::{Service, ServiceCIDR, service_cidr};
 use minipod_proto::Kind;
 use minipod_proto::cidr::{self, Ipv4Net};
 
@@ -35,19 +35,23 @@ pub(super) fn judge(facts: &Facts, out: &mut Judgement) {
     }
 }
 
-/// The cluster's own range of Services, and those of the ServiceCIDRs. `None` if one of them is unknown.
+/// The cluster's own range of Services, and those of the usable ServiceCIDRs. `None` if one of them is unknown.
 fn ranges(facts: &Facts) -> Option<Vec<Ipv4Net>> {
-    let own = facts.store.settings.iter().find_map(|flag| flag.strip_prefix("--service-cidr="))?;
-    let mut all = vec![cidr::parse_v4(own)?];
-    let further = facts.objects.get(&Kind::ServiceCIDR)?.as_ref().ok()?;
-    for object in further.iter().filter(|object| dormant::is_enforced(object.meta())) {
-        all.extend(ServiceCIDR::of(object).spec.cidrs.iter().filter_map(|text| cidr::parse_v4(text)));
-    }
+    let mut all = vec![range_of_setting(facts, "--service-cidr=")?];
+    let pods = range_of_setting(facts, "--cluster-cidr=")?;
+    let listed = facts.objects.get(&Kind::ServiceCIDR)?.as_ref().ok()?;
+    let further = listed.iter().filter(|object| service_cidr::is_further(object.meta()));
+    all.extend(further.filter_map(|object| service_cidr::usable_network(&ServiceCIDR::of(object), pods).ok()));
     Some(all)
+}
+
+fn range_of_setting(facts: &Facts, prefix: &str) -> Option<Ipv4Net> {
+    cidr::parse_v4(facts.store.settings.iter().find_map(|flag| flag.strip_prefix(prefix))?)
 }
 
 #[cfg(test)]
 mod tests {
+    use minipod_api_types::dormant;
     use minipod_proto::v1::Document;
     use serde_json::json;
 
@@ -76,12 +80,20 @@ mod tests {
     #[test]
     fn an_address_outside_of_all_ranges_is_a_warning() {
         let meta = json!({"name": "sub", "annotations": {(dormant::ENFORCED): "true"}});
-        let range = json!({"kind": "ServiceCIDR", "metadata": meta, "spec": {"cidrs": ["10.44.0.0/24"]}});
-        for (address, count) in [("10.43.0.5", 0), ("10.44.0.5", 0), ("10.45.0.5", 1), ("None", 0)] {
+        for (further, address, count) in [
+            ("10.44.0.0/24", "10.43.0.5", 0),
+            ("10.44.0.0/24", "10.44.0.5", 0),
+            ("10.44.0.0/24", "10.45.0.5", 1),
+            ("10.44.0.0/24", "None", 0),
+            // This ServiceCIDR is unusable, because it overlaps the range of pods.
+            ("10.42.7.0/24", "10.42.7.5", 1),
+        ] {
+            let range = json!({"kind": "ServiceCIDR", "metadata": meta, "spec": {"cidrs": [further]}});
             let service = json!({"kind": "Service", "metadata": {"name": "a"}, "spec": {"clusterIP": address}});
             let mut facts = Facts::default();
             facts.store.settings.push("--service-cidr=10.43.0.0/16".to_owned());
-            for (kind, json) in [(Kind::Service, service), (Kind::ServiceCIDR, range.clone())] {
+            facts.store.settings.push("--cluster-cidr=10.42.0.0/16".to_owned());
+            for (kind, json) in [(Kind::Service, service), (Kind::ServiceCIDR, range)] {
                 facts.objects.insert(kind, Ok(vec![Document::from_json(json).expect("an object").into()]));
             }
             let mut out = Judgement::default();
