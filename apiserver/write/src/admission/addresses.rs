@@ -115,6 +115,39 @@ fn format_ip(number: u32) -> String {
     Ipv4Addr::from_bits(number).to_string()
 }
 
+/// The addresses of one kind that Services can get. Each address is a number.
+#[derive(Clone, Copy)]
+enum AddressSpace<'a> {
+    ClusterIps(&'a [Range<u32>]),
+    NodePorts,
+}
+
+impl<'a> AddressSpace<'a> {
+    fn ranges(self) -> &'a [Range<u32>] {
+        match self {
+            AddressSpace::ClusterIps(ranges) => ranges,
+            AddressSpace::NodePorts => &[NODE_PORTS],
+        }
+    }
+
+    /// `None` if the text is no address of this space.
+    fn number(self, text: &str) -> Option<u32> {
+        let number = match self {
+            AddressSpace::ClusterIps(_) => text.parse::<Ipv4Addr>().ok()?.to_bits(),
+            AddressSpace::NodePorts => text.parse::<u32>().ok()?,
+        };
+        self.ranges().iter().any(|range| range.contains(&number)).then_some(number)
+    }
+
+    /// The form of an address in messages and in the store's keys.
+    fn text(self, number: u32) -> String {
+        match self {
+            AddressSpace::ClusterIps(_) => format_ip(number),
+            AddressSpace::NodePorts => number.to_string(),
+        }
+    }
+}
+
 /// The addresses that ServiceCIDRs add to those of `--service-cidr`.
 struct FurtherAddresses {
     ranges: Vec<Range<u32>>,
@@ -137,15 +170,14 @@ impl FurtherAddresses {
 
 /// Takes an address of a further range only if `--service-cidr` has none.
 async fn choose_cluster_ip(registry: &Registry, settings: Settings) -> Result<u32, ApiError> {
-    if let Some(free) = choose_free(registry, settings.services.others(), format_ip, |_| false).await? {
+    let own = [settings.services.others()];
+    if let Some(free) = choose_free(registry, AddressSpace::ClusterIps(&own), |_| false).await? {
         return Ok(free);
     }
     let FurtherAddresses { ranges, withheld } = FurtherAddresses::read(registry, settings).await?;
-    for range in ranges {
-        let is_withheld = |number: u32| withheld.contains(&Ipv4Addr::from_bits(number));
-        if let Some(free) = choose_free(registry, range, format_ip, is_withheld).await? {
-            return Ok(free);
-        }
+    let is_withheld = |number: u32| withheld.contains(&Ipv4Addr::from_bits(number));
+    if let Some(free) = choose_free(registry, AddressSpace::ClusterIps(&ranges), is_withheld).await? {
+        return Ok(free);
     }
     Err(ApiError::Precondition("--service-cidr has nothing free: delete a Service, or create a ServiceCIDR".to_owned()))
 }
@@ -163,7 +195,7 @@ async fn check_cluster_ip(registry: &Registry, settings: Settings, requested: &s
             return Err(ApiError::invalid([Problem::invalid(field, requested, why)]));
         }
     }
-    check_free(registry, field, requested, address.map(Ipv4Addr::to_bits), &ranges, format_ip).await
+    check_free(registry, AddressSpace::ClusterIps(&ranges), field, requested).await
 }
 
 /// Checks or chooses the node ports and the health port.
@@ -219,7 +251,7 @@ async fn check_health_port(registry: &Registry, spec: &ServiceSpec, own: &BTreeS
 async fn check_node_port(registry: &Registry, field: &str, port: i64, own: &BTreeSet<String>) -> Result<(), ApiError> {
     let requested = port.to_string();
     if !own.contains(&requested) {
-        check_free(registry, field, &requested, port.try_into().ok(), &[NODE_PORTS], |port| port.to_string()).await?;
+        check_free(registry, AddressSpace::NodePorts, field, &requested).await?;
     }
     Ok(())
 }
@@ -232,7 +264,7 @@ async fn choose_node_port(
 ) -> Result<i64, ApiError> {
     let is_taken =
         |port: u32| taken.contains(&port.to_string()) || exposure::is_exposed(registry, service, port.into());
-    let Some(port) = choose_free(registry, NODE_PORTS, |port| port.to_string(), is_taken).await? else {
+    let Some(port) = choose_free(registry, AddressSpace::NodePorts, is_taken).await? else {
         return Err(ApiError::Precondition("the range of node ports has nothing free: delete a Service".to_owned()));
     };
     taken.insert(port.to_string());
@@ -241,11 +273,9 @@ async fn choose_node_port(
 
 async fn check_free(
     registry: &Registry,
+    space: AddressSpace<'_>,
     field: &str,
     requested: &str,
-    number: Option<u32>,
-    ranges: &[Range<u32>],
-    format_address: fn(u32) -> String,
 ) -> Result<u32, ApiError> {
     // Programs look for Kubernetes' words, which differ for an IP and a port.
     let (what, value) = match requested.parse::<u32>() {
@@ -253,13 +283,12 @@ async fn check_free(
         Err(_) => ("IP", Json::from(requested)),
     };
     let wrong = |why: String| ApiError::invalid([Problem::invalid(field, &value, format!("provided {what} {why}"))]);
-    let Some(number) = number.filter(|number| ranges.iter().any(|range| range.contains(number))) else {
-        let shown =
-            |range: &Range<u32>| format!("{} to {}", format_address(range.start), format_address(range.end - 1));
-        let wanted: Vec<String> = ranges.iter().map(shown).collect();
+    let Some(number) = space.number(requested) else {
+        let shown = |range: &Range<u32>| format!("{} to {}", space.text(range.start), space.text(range.end - 1));
+        let wanted: Vec<String> = space.ranges().iter().map(shown).collect();
         return Err(wrong(format!("is not in the valid range: want {}", wanted.join(", or "))));
     };
-    match registry.storage.get(keys::service_address(&format_address(number))).await?.0 {
+    match registry.storage.get(keys::service_address(&space.text(number))).await?.0 {
         Some(holder) => {
             let holder = String::from_utf8_lossy(&holder.value);
             Err(wrong(format!("is already allocated: service {holder} has it: want another one, or none")))
@@ -268,28 +297,30 @@ async fn check_free(
     }
 }
 
-/// Chooses a free address, starting at a random place in the range. The lowest addresses are tried last, so that
-/// they stay free for Services that ask for a specific address.
+/// Chooses a free address from the first range that has one.
 async fn choose_free(
     registry: &Registry,
-    range: Range<u32>,
-    format_address: fn(u32) -> String,
+    space: AddressSpace<'_>,
     is_taken: impl Fn(u32) -> bool,
 ) -> Result<Option<u32>, ApiError> {
-    let end_of_reserved = range.start + ((range.end - range.start) / 32).min(256);
-    let start = end_of_reserved + uuid::Uuid::new_v4().as_fields().0 % (range.end - end_of_reserved);
-    let mut search_order = (start..range.end)
-        .chain(end_of_reserved..start)
-        .chain(range.start..end_of_reserved)
-        .filter(|number| !is_taken(*number))
-        .peekable();
-    while search_order.peek().is_some() {
-        let candidates: Vec<u32> = search_order.by_ref().take(TRIED_AT_ONCE).collect();
-        let keys = candidates.iter().map(|number| keys::service_address(&format_address(*number))).collect();
-        let holders = registry.storage.get_many(keys).await?;
-        if let Some((free, _)) = candidates.iter().zip(holders).find(|(_, holder)| holder.is_none()) {
-            return Ok(Some(*free));
+    for range in space.ranges() {
+        let mut untried = search_order(range.clone()).filter(|number| !is_taken(*number)).peekable();
+        while untried.peek().is_some() {
+            let candidates: Vec<u32> = untried.by_ref().take(TRIED_AT_ONCE).collect();
+            let keys = candidates.iter().map(|number| keys::service_address(&space.text(*number))).collect();
+            let holders = registry.storage.get_many(keys).await?;
+            if let Some((free, _)) = candidates.iter().zip(holders).find(|(_, holder)| holder.is_none()) {
+                return Ok(Some(*free));
+            }
         }
     }
     Ok(None)
+}
+
+/// Starts at a random place in the range. The lowest addresses come last, so that they stay free for Services that ask
+/// for a specific address.
+fn search_order(range: Range<u32>) -> impl Iterator<Item = u32> {
+    let end_of_reserved = range.start + ((range.end - range.start) / 32).min(256);
+    let start = end_of_reserved + uuid::Uuid::new_v4().as_fields().0 % (range.end - end_of_reserved);
+    (start..range.end).chain(end_of_reserved..start).chain(range.start..end_of_reserved)
 }
