@@ -10,7 +10,7 @@ use minipod_api_types::ServiceReference;
 use minipod_apiserver_storage::error::ApiError;
 use minipod_apiserver_tunnels::Party;
 use minipod_identity::tls::{self, OwnCertificate, Trust};
-use minipod_proto::{Resource, base64};
+use minipod_proto::{Kind, Resource, base64};
 use serde_json::Value as Json;
 use tokio::{
     io::{AsyncRead, AsyncWrite},
@@ -26,7 +26,7 @@ use tonic::{
 };
 
 use crate::{
-    Outbound,
+    Outbound, ServicePodError,
     pool::{Outgoing, Peer},
 };
 
@@ -46,6 +46,8 @@ impl<T: AsyncRead + AsyncWrite + Send + Unpin + 'static> Connection for T {}
 pub enum CallError {
     #[error(transparent)]
     Cluster(#[from] ApiError),
+    #[error(transparent)]
+    Service(#[from] ServicePodError),
     #[error(transparent)]
     Connection(#[from] io::Error),
     #[error(transparent)]
@@ -69,10 +71,10 @@ impl CallError {
     #[must_use]
     pub fn unavailable_reason(&self) -> &'static str {
         match self {
-            Self::Cluster(ApiError::NotFound { kind: minipod_proto::Kind::Service, .. }) => "ServiceNotFound",
-            Self::Cluster(ApiError::Unavailable(why)) if why.ends_with(crate::pod_connection::READY_POD) => {
-                "MissingEndpoints"
+            Self::Service(ServicePodError::Cluster(ApiError::NotFound { kind: Kind::Service, .. })) => {
+                "ServiceNotFound"
             }
+            Self::Service(ServicePodError::NoReadyPod(_)) => "MissingEndpoints",
             _ => "FailedDiscoveryCheck",
         }
     }

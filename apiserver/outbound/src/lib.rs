@@ -23,7 +23,10 @@ use minipod_apiserver_pki::PkiSlot;
 use minipod_apiserver_tunnels::Tunnels;
 use minipod_apiserver_write::registry::Registry;
 
-pub use self::{dial::CallError, pod_connection::PodConnection};
+pub use self::{
+    dial::CallError,
+    pod_connection::{PodConnection, ServicePodError},
+};
 
 /// Makes the calls of one API server.
 pub struct Outbound {

@@ -28,8 +28,26 @@ use crate::Outbound;
 
 /// Maximum size of a piece of data on its way to a pod.
 const PIECE_BYTES: usize = 32 << 10;
-/// The end of the error for a Service that has no ready pod.
-pub(crate) const READY_POD: &str = "ready pod";
+
+/// The reason why the API server finds no pod of a Service.
+#[derive(Debug, thiserror::Error)]
+pub enum ServicePodError {
+    /// The API server cannot read the Service, or the Service lacks the port or a selector.
+    #[error(transparent)]
+    Cluster(#[from] ApiError),
+    /// No pod of the Service with this key is ready.
+    #[error("service {0} has no ready pod")]
+    NoReadyPod(String),
+}
+
+impl From<ServicePodError> for ApiError {
+    fn from(error: ServicePodError) -> ApiError {
+        match error {
+            ServicePodError::Cluster(error) => error,
+            ServicePodError::NoReadyPod(_) => ApiError::Unavailable(error.to_string()),
+        }
+    }
+}
 
 impl Outbound {
     /// Chooses a ready pod of a Service at random. `port` is the number or the name of a port of the Service; empty:
@@ -42,7 +60,7 @@ impl Outbound {
         namespace: &str,
         name: &str,
         port: &str,
-    ) -> Result<(Box<Pod>, String), ApiError> {
+    ) -> Result<(Box<Pod>, String), ServicePodError> {
         let key = keys::object_key(Kind::Service, namespace, name)?;
         let mut service = ParsedContent::<Service>::of(&self.registry.get_by_key(Kind::Service, &key).await?);
         // A call also reaches the pods of an alias that has a selector.
@@ -56,7 +74,7 @@ impl Outbound {
         let pods = entries.iter().filter_map(|entry| entry.object.as_pod());
         let ready: Vec<&Pod> = pods.filter(|pod| pod.condition_true("Ready") && !pod.is_terminating()).collect();
         let random = usize::from(uuid::Uuid::new_v4().as_bytes()[0]);
-        let chosen = random.checked_rem(ready.len()).ok_or_else(|| lacks(READY_POD))?;
+        let chosen = random.checked_rem(ready.len()).ok_or_else(|| ServicePodError::NoReadyPod(key.clone()))?;
         let target = match meant.target_port() {
             IntOrString::Int(number) => number.to_string(),
             IntOrString::String(name) => name.clone(),

@@ -16,7 +16,7 @@ use minipod_apiserver_outbound::{
     aggregated::AggregatedServer,
     dial::{self, Connection},
 };
-use minipod_apiserver_storage::keys;
+use minipod_apiserver_storage::{error::ApiError, keys};
 use minipod_apiserver_tunnels::Party;
 use minipod_apiserver_write::request::{Operation, WriteRequest};
 use minipod_proto::{Kind, v1::Pod};
@@ -56,7 +56,7 @@ impl KubernetesApi {
         }
         let (pod, port) = match Pod::try_from(target) {
             Ok(pod) => (Box::new(pod), port.to_owned()),
-            Err(_) => self.outbound.pod_of_service(&call.namespace, name, port).await?,
+            Err(_) => self.outbound.pod_of_service(&call.namespace, name, port).await.map_err(ApiError::from)?,
         };
         let connection = self.outbound.to_pod(Party::user(&user), &pod, &port).await?;
         let path = format!("/{}", call.rest.strip_prefix('/').unwrap_or_default());
