@@ -295,7 +295,7 @@ impl Parts {
         self.start_controller(AccountController { chain: chain(), pki: pki() }, shutdown);
         self.start_controller(CredentialController::new(chain(), pki()), shutdown);
         self.start_controller(BudgetController { registry: registry(), scopes: Mutex::default() }, shutdown);
-        self.start_controller(NamespaceController { chain: chain() }, shutdown);
+        self.start_controller(NamespaceController::new(chain()), shutdown);
         self.start_controller(ServiceRangeController { registry: registry() }, shutdown);
         self.start_controller(TaintController { chain: chain() }, shutdown);
         self.start_controller(VolumeBindingController::new(chain()), shutdown);

@@ -4,10 +4,14 @@
 //! The pods of a namespace go first, because a running pod relies on the NetworkPolicies, Secrets and roles beside it.
 //! A definition goes only after the dependents of its objects, because the garbage collector needs it to find them.
 
+mod pause;
 mod remains;
 mod waiting_definitions;
 
-use std::{sync::Arc, time::Duration};
+use std::{
+    sync::{Arc, Mutex},
+    time::{Duration, Instant},
+};
 
 use futures_util::{StreamExt, stream};
 use minipod_api_types::dormant::waits_for_finalizers;
@@ -20,8 +24,10 @@ use minipod_apiserver_write::{
     registry::Verdict,
     request::{Operation, WriteRequest},
 };
+use minipod_component_base::lock;
 use minipod_controllers::JOB_TRACKING;
 use minipod_proto::{Kind, defaults, v1::Object};
+use pause::EmptyingPause;
 use remains::Remains;
 
 use super::retry::retry;
@@ -46,7 +52,14 @@ pub async fn prepare(chain: Arc<WriteChain>) {
 
 /// Empties and removes the namespaces and CustomResourceDefinitions that are marked for deletion.
 pub(crate) struct NamespaceController {
-    pub chain: Arc<WriteChain>,
+    chain: Arc<WriteChain>,
+    pause: Mutex<EmptyingPause>,
+}
+
+impl NamespaceController {
+    pub fn new(chain: Arc<WriteChain>) -> NamespaceController {
+        NamespaceController { chain, pause: Mutex::default() }
+    }
 }
 
 impl Controller for NamespaceController {
@@ -70,6 +83,11 @@ impl Controller for NamespaceController {
 
     fn on_change(&self, change: &ObjectChange, queue: &mut TaskQueue<Self::Key>) {
         let changed = change.last;
+        if change.before.is_some_and(|before| !before.outline.is_terminating)
+            && change.after.is_none_or(|after| after.outline.is_terminating)
+        {
+            lock(&self.pause).note_deletion(change.kind, &changed.key, Instant::now());
+        }
         if Self::follows(change.kind) {
             // The task's own writes of the status must not trigger it.
             if is_held(change.before) != is_held(change.after) {
@@ -90,6 +108,12 @@ impl Controller for NamespaceController {
 
     async fn reconcile(&self, (kind, name): &Self::Key, _: Option<String>) -> Result<TaskOutcome, ApiError> {
         if let Some(marked) = self.chain.registry.cache.get(*kind, name).filter(|entry| entry.outline.is_terminating) {
+            if *kind == Kind::Namespace {
+                let again_at = lock(&self.pause).waits_until(name, Instant::now());
+                if again_at.is_some() {
+                    return Ok(TaskOutcome::Done { again_at });
+                }
+            }
             return empty(&self.chain, *kind, &marked).await;
         }
         if *kind == Kind::CustomResourceDefinition {

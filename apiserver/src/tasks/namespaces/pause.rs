@@ -1,0 +1,78 @@
+//! Delays the emptying of a deleted namespace while a client still deletes objects. `kubectl delete -f` often begins
+//! with the namespace, and fails if a later object of its file is gone already.
+
+use std::{
+    collections::HashMap,
+    time::{Duration, Instant},
+};
+
+use minipod_proto::Kind;
+
+/// The emptying begins after this time without a deletion. Between two deletions, kubectl may have to parse a
+/// CustomResourceDefinition of a megabyte.
+const QUIET: Duration = Duration::from_secs(1);
+/// The emptying begins at the latest after this time. Kubernetes always waits so long.
+const LONGEST: Duration = Duration::from_secs(5);
+
+/// The times of the recent deletions that this server has seen.
+#[derive(Default)]
+pub(super) struct EmptyingPause {
+    /// When each namespace that still waits was marked for deletion.
+    marked_at: HashMap<String, Instant>,
+    last_deletion: Option<Instant>,
+}
+
+impl EmptyingPause {
+    /// Notes that an object was removed, or marked for deletion. The object's namespace does not matter, because a file
+    /// also has cluster-wide objects and those of other namespaces.
+    pub fn note_deletion(&mut self, kind: Kind, key: &str, now: Instant) {
+        // Pods and events go all the time without a client.
+        if !matches!(kind, Kind::Pod | Kind::Event) {
+            self.last_deletion = Some(now);
+        }
+        if kind == Kind::Namespace {
+            self.marked_at.retain(|_, marked_at| now < *marked_at + LONGEST);
+            self.marked_at.insert(key.to_owned(), now);
+        }
+    }
+
+    /// The time until which the namespace must wait. After the first `None`, no deletion delays the namespace again.
+    pub fn waits_until(&mut self, namespace: &str, now: Instant) -> Option<Instant> {
+        let end = (*self.marked_at.get(namespace)? + LONGEST).min(self.last_deletion? + QUIET);
+        if now < end {
+            return Some(end);
+        }
+        self.marked_at.remove(namespace);
+        None
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_namespace_waits_while_a_client_deletes_but_at_most_five_seconds() {
+        let start = Instant::now();
+        let at = |ms: u64| start + Duration::from_millis(ms);
+        // The kind of the further deletions, their number, and the end of the pause. They come every 900 ms.
+        for (kind, count, end_ms) in [
+            (Kind::Secret, 0, 1_000),
+            (Kind::Secret, 2, 2_800),
+            (Kind::CustomResourceDefinition, 2, 2_800),
+            (Kind::Secret, 5, 5_000),
+            (Kind::Pod, 1, 1_000),
+        ] {
+            let mut pause = EmptyingPause::default();
+            pause.note_deletion(Kind::Namespace, "team", start);
+            for number in 1..=count {
+                pause.note_deletion(kind, "a", at(number * 900));
+            }
+            assert_eq!(pause.waits_until("other", start), None);
+            assert_eq!(pause.waits_until("team", at(end_ms - 1)), Some(at(end_ms)), "{kind} {count}");
+            assert_eq!(pause.waits_until("team", at(end_ms)), None, "{kind} {count}");
+            pause.note_deletion(Kind::Secret, "team/a", at(end_ms));
+            assert_eq!(pause.waits_until("team", at(end_ms)), None, "the emptying must not delay itself");
+        }
+    }
+}
