@@ -125,6 +125,14 @@ impl Verdict {
         }
     }
 
+    /// Adds a policy that may not run because of a cost limit. As for an expression that costs too much, the
+    /// `failurePolicy` and the binding's actions decide.
+    pub fn skip(&mut self, policy: &Policy, binding: &Binding, message: String) {
+        if policy.spec.failure_policy == FailurePolicy::Fail {
+            self.act(policy, binding, Some(Failure { index: 0, reason: ValidationReason::Invalid, message }));
+        }
+    }
+
     fn act(&mut self, policy: &Policy, binding: &Binding, failure: Option<Failure>) {
         let Some(Failure { index, reason, message }) = failure else { return };
         for action in &binding.spec.validation_actions {

@@ -3,7 +3,7 @@
 use minipod_proto::manifest;
 use serde_json::{Value as Json, json};
 
-use super::kubernetes::User;
+use super::{kubernetes::User, object};
 use crate::identity::Secure;
 
 const ADMISSION: &str = "/apis/admissionregistration.k8s.io/v1";
@@ -95,5 +95,72 @@ async fn the_status_of_a_policy_names_its_type_mistakes() {
         assert!(stored["status"]["typeChecking"].is_object(), "{stored}");
         let warning = stored["status"]["typeChecking"]["expressionWarnings"][0]["warning"].as_str().unwrap_or_default();
         assert!(warning.contains(want) && warning.is_empty() == want.is_empty(), "{expression}: {warning}");
+    }
+}
+
+/// The spec of a policy that allows each new Secret, and has parameters of this kind.
+fn spec_with_params(kind: &str) -> Json {
+    let rule = json!({"operations": ["CREATE"], "apiGroups": [""], "apiVersions": ["v1"], "resources": ["secrets"]});
+    json!({
+        "paramKind": {"apiVersion": "v1", "kind": kind},
+        "matchConstraints": {"resourceRules": [rule]},
+        "validations": [{"expression": "true"}],
+    })
+}
+
+fn binding_with_params(name: &str, policy: &str, mut reference: Json) -> Json {
+    reference["parameterNotFoundAction"] = "Allow".into();
+    let spec = json!({"policyName": policy, "validationActions": ["Deny"], "paramRef": reference});
+    json!({"metadata": {"name": name}, "spec": spec})
+}
+
+#[tokio::test]
+async fn the_author_of_a_validating_policy_must_be_able_to_read_new_parameters() {
+    let secure = Secure::start().await;
+    let admin = User::with_role(&secure, "cluster-admin", "").await;
+    let rules = "rules: [{verbs: ['*'], apiGroups: [admissionregistration.k8s.io], resources: ['*']}, \
+        {verbs: [get], apiGroups: [''], resources: [configmaps]}]";
+    secure.add(object("ClusterRole", "name: author", rules)).await;
+    let author = User::with_role(&secure, "author", "").await;
+    let policies = format!("{ADMISSION}/validatingadmissionpolicies");
+    let bindings = format!("{ADMISSION}/validatingadmissionpolicybindings");
+    for (name, kind, code) in [("maps", "ConfigMap", 201), ("secrets", "Secret", 403)] {
+        let policy = json!({"metadata": {"name": name}, "spec": spec_with_params(kind)});
+        let binding = binding_with_params(name, name, json!({"name": "a"}));
+        for (collection, body) in [(&policies, policy), (&bindings, binding)] {
+            expect(&author, format!("POST {collection}"), body.clone(), code).await;
+            if code == 403 {
+                expect(&admin, format!("POST {collection}"), body, 201).await;
+            }
+            let label = json!({"metadata": {"labels": {"a": "b"}}});
+            expect(&author, format!("PATCH {collection}/{name}"), label, 200).await;
+        }
+    }
+    expect(&author, format!("PATCH {bindings}/maps"), json!({"spec": {"policyName": "secrets"}}), 403).await;
+}
+
+#[tokio::test]
+async fn the_validating_policies_of_a_write_have_one_limit() {
+    let secure = Secure::start().await;
+    let admin = User::with_role(&secure, "cluster-admin", "").await;
+    for number in 0..40 {
+        secure.add(object("ConfigMap", &format!("name: p{number}, labels: {{a: b}}"), "")).await;
+    }
+    let policies = format!("{ADMISSION}/validatingadmissionpolicies");
+    let bindings = format!("{ADMISSION}/validatingadmissionpolicybindings");
+    let policy = json!({"metadata": {"name": "a"}, "spec": spec_with_params("ConfigMap")});
+    expect(&admin, format!("POST {policies}"), policy, 201).await;
+    // The first 25 bindings use up the 1,000 runs.
+    for number in 0..26 {
+        let reference = json!({"selector": {"matchLabels": {"a": "b"}}});
+        let binding = binding_with_params(&format!("b{number:02}"), "a", reference);
+        expect(&admin, format!("POST {bindings}"), binding, 201).await;
+    }
+    for (on_failure, action, code) in [("Fail", "Deny", 422), ("Fail", "Warn", 201), ("Ignore", "Deny", 201)] {
+        expect(&admin, format!("PATCH {policies}/a"), json!({"spec": {"failurePolicy": on_failure}}), 200).await;
+        expect(&admin, format!("PATCH {bindings}/b25"), json!({"spec": {"validationActions": [action]}}), 200).await;
+        let create = "POST /api/v1/namespaces/default/secrets?dryRun=All".to_owned();
+        let message = expect(&admin, create, json!({"metadata": {"name": "a"}}), code).await;
+        assert_eq!(message.contains("validating policies of this write need more than"), code == 422, "{message}");
     }
 }

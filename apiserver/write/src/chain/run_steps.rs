@@ -133,11 +133,7 @@ impl<'a> Admission<'a> {
                 },
                 Step::Validate => self.validate(old, new).await?,
                 Step::Escalation => escalation::check(&chain.access, request.user, old, new)?,
-                Step::ParamRights
-                    if matches!(kind, Kind::MutatingAdmissionPolicy | Kind::MutatingAdmissionPolicyBinding) =>
-                {
-                    extensions.check_param_rights(request.user, old, new)?;
-                }
+                Step::ParamRights => extensions.check_param_rights(request.user, old, new)?,
                 Step::Signers if kind == Kind::CertificateSigningRequest => {
                     signers::admit(&chain.access, request, old, new)?
                 }

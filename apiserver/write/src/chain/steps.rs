@@ -45,7 +45,7 @@ pub enum Step {
     Validate,
     /// Refuses a role or a binding that grants rights which the sender lacks, and external IPs without the right.
     Escalation,
-    /// Refuses a mutating policy or binding whose sender may not read its parameters.
+    /// Refuses an admission policy or binding whose sender may not read its parameters.
     ParamRights,
     /// Refuses the approval or the certificate of a request without the right on its signer.
     Signers,

@@ -12,17 +12,17 @@
 //! | `review.rs` | describes a write for webhooks and policies |
 //! | `policies.rs` | finds the policies of a request and their parameters, and runs the validating ones |
 //! | `mutating_policies.rs` | runs the mutating ones |
-//! | `mutation_budget.rs` | limits their work for one write |
-//! | `param_rights.rs` | checks that the author of a mutating policy may read its parameters |
+//! | `policy_budget.rs` | limits the work of policies for one write |
+//! | `param_rights.rs` | checks that the author of a policy may read its parameters |
 //! | `type_checking.rs` | checks the types in the expressions of a policy |
 //! | `scale.rs` | shows an object as a `Scale` |
 
 mod custom;
 mod mutating_policies;
 mod mutation;
-mod mutation_budget;
 mod param_rights;
 mod policies;
+mod policy_budget;
 mod review;
 pub mod scale;
 mod type_checking;

@@ -17,8 +17,8 @@ use serde_json::Value as Json;
 use super::{
     Extensions, Payload,
     mutation::{Outcome, changed_object},
-    mutation_budget::{MutationBudget, check_size, timed},
     policies::BoundPolicy,
+    policy_budget::{PolicyBudget, check_size, timed},
     review::{Review, forbidden},
     run_blocking,
 };
@@ -91,7 +91,7 @@ impl Extensions {
         request: &WriteRequest<'_>,
         old: Option<&ObjectDraft>,
         new: &mut ObjectDraft,
-        budget: &mut MutationBudget,
+        budget: &mut PolicyBudget,
     ) -> Result<Outcome, ApiError> {
         let bound = &*invocation.bound;
         if !may_run(bound, request, new, budget)? {
@@ -139,7 +139,7 @@ impl Extensions {
         invocation: &Invocation,
         user: &User,
         review: &Arc<Review>,
-        budget: &mut MutationBudget,
+        budget: &mut PolicyBudget,
         work: impl FnOnce(&MutatingPolicy, &Json, &Input) -> Result<T, String> + Send + 'static,
     ) -> Result<Result<T, String>, ApiError> {
         let Invocation { bound, params, namespace } = invocation.clone();
@@ -160,9 +160,9 @@ fn may_run(
     bound: &Bound,
     request: &WriteRequest,
     object: &ObjectDraft,
-    budget: &mut MutationBudget,
+    budget: &mut PolicyBudget,
 ) -> Result<bool, ApiError> {
-    let Err(why) = budget.check() else { return Ok(true) };
+    let Err(why) = budget.check("mutating") else { return Ok(true) };
     if !budget.has_stopped_a_policy || bound.policy.spec.failure_policy != FailurePolicy::Ignore {
         fail(bound, request, object, "Invalid", &why)?;
     }

@@ -10,7 +10,7 @@ use minipod_kube_schema::go_form::AddedMembers;
 use serde_json::Value as Json;
 
 use super::{
-    Extensions, Payload, mutating_policies::Invocation, mutation_budget::MutationBudget, scale, webhook_rules::MUTATING,
+    Extensions, Payload, mutating_policies::Invocation, policy_budget::PolicyBudget, scale, webhook_rules::MUTATING,
 };
 use crate::{
     request::{Operation, WriteRequest},
@@ -71,7 +71,7 @@ impl Extensions {
         old: Option<&ObjectDraft>,
         new: &mut ObjectDraft,
     ) -> Result<(), ApiError> {
-        let mut budget = MutationBudget::default();
+        let mut budget = PolicyBudget::default();
         let mut up_to_date = BTreeSet::new();
         let mut outdated = BTreeSet::new();
         for is_second_round in [false, true] {

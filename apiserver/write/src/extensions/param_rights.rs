@@ -1,7 +1,10 @@
-//! Refuses a mutating policy or binding whose author may not read its parameters. A mutation can copy a parameter, such
-//! as a Secret, into any object.
+//! Refuses a policy or binding whose author may not read its parameters. A mutation can copy a parameter, such as a
+//! Secret, into any object. A validation can show it in its message.
 
-use minipod_api_types::{MutatingAdmissionPolicy, MutatingAdmissionPolicyBinding, ParamKind};
+use minipod_api_types::{
+    MutatingAdmissionPolicy, MutatingAdmissionPolicyBinding, ParamKind, ParamRef, ValidatingAdmissionPolicy,
+    ValidatingAdmissionPolicyBinding,
+};
 use minipod_apiserver_auth::table::Right;
 use minipod_apiserver_kinds::ObjectDraft;
 use minipod_apiserver_storage::error::ApiError;
@@ -11,18 +14,22 @@ use minipod_proto::Kind;
 use super::Extensions;
 
 impl Extensions {
-    /// Checks a valid MutatingAdmissionPolicy or binding. `old` is the stored object of an update. An update that keeps
-    /// the parameters needs no right.
+    /// Checks a valid policy or binding, and accepts all other kinds. `old` is the stored object of an update. An
+    /// update that keeps the parameters needs no right.
     pub(crate) fn check_param_rights(
         &self,
         user: &User,
         old: Option<&ObjectDraft>,
         new: &ObjectDraft,
     ) -> Result<(), ApiError> {
-        let (field, right) = if new.kind_of() == Some(Kind::MutatingAdmissionPolicy) {
-            ("spec.paramKind", self.right_for_policy(old, new))
-        } else {
-            ("spec.paramRef", self.right_for_binding(old, new))
+        let (field, right) = match new.kind_of() {
+            Some(Kind::MutatingAdmissionPolicy | Kind::ValidatingAdmissionPolicy) => {
+                ("spec.paramKind", self.right_for_policy(old, new))
+            }
+            Some(Kind::MutatingAdmissionPolicyBinding | Kind::ValidatingAdmissionPolicyBinding) => {
+                ("spec.paramRef", self.right_for_binding(old, new))
+            }
+            _ => return Ok(()),
         };
         let Some(right) = right else { return Ok(()) };
         let checked = self.access.check(user, &[right]);
@@ -30,20 +37,23 @@ impl Extensions {
     }
 
     fn right_for_policy(&self, old: Option<&ObjectDraft>, new: &ObjectDraft) -> Option<Right> {
-        let kind_of = |policy: &ObjectDraft| policy.typed::<MutatingAdmissionPolicy>().spec.param_kind;
-        let wanted = kind_of(new)?;
-        (old.and_then(kind_of).as_ref() != Some(&wanted)).then(|| self.right_on("get", Some(&wanted)))
+        let wanted = param_kind_of(new)?;
+        (old.and_then(param_kind_of).as_ref() != Some(&wanted)).then(|| self.right_on("get", Some(&wanted)))
     }
 
     fn right_for_binding(&self, old: Option<&ObjectDraft>, new: &ObjectDraft) -> Option<Right> {
-        let spec_of = |binding: &ObjectDraft| binding.typed::<MutatingAdmissionPolicyBinding>().spec;
-        let spec = spec_of(new);
-        if old.map(spec_of).is_some_and(|old| old.param_ref == spec.param_ref && old.policy_name == spec.policy_name) {
+        let bound = policy_and_params_of(new)?;
+        if old.and_then(policy_and_params_of).as_ref() == Some(&bound) {
             return None;
         }
-        let reference = spec.param_ref?;
-        let policy = self.registry.cache.get(Kind::MutatingAdmissionPolicy, &spec.policy_name);
-        let wanted = policy.and_then(|entry| MutatingAdmissionPolicy::of(&entry.object).spec.param_kind);
+        let (policy_name, reference) = bound;
+        let wanted = if new.kind_of() == Some(Kind::MutatingAdmissionPolicyBinding) {
+            let policy = self.registry.cache.get(Kind::MutatingAdmissionPolicy, &policy_name);
+            policy.and_then(|entry| MutatingAdmissionPolicy::of(&entry.object).spec.param_kind)
+        } else {
+            let policy = self.registry.cache.get(Kind::ValidatingAdmissionPolicy, &policy_name);
+            policy.and_then(|entry| ValidatingAdmissionPolicy::of(&entry.object).spec.param_kind)
+        };
         let right = self.right_on(if reference.name.is_empty() { "list" } else { "get" }, wanted.as_ref());
         Some(Right { namespace: reference.namespace, name: reference.name, ..right })
     }
@@ -54,5 +64,24 @@ impl Extensions {
         let group = wanted.api_version.split_once('/').unwrap_or_default().0;
         let resource = self.resource_of_params(wanted);
         Right::new(verb, group, resource.as_ref().map_or("*", |resource| resource.plural()))
+    }
+}
+
+fn param_kind_of(policy: &ObjectDraft) -> Option<ParamKind> {
+    if policy.kind_of() == Some(Kind::MutatingAdmissionPolicy) {
+        policy.typed::<MutatingAdmissionPolicy>().spec.param_kind
+    } else {
+        policy.typed::<ValidatingAdmissionPolicy>().spec.param_kind
+    }
+}
+
+/// The `policyName` and the `paramRef` of a binding that has parameters.
+fn policy_and_params_of(binding: &ObjectDraft) -> Option<(String, ParamRef)> {
+    if binding.kind_of() == Some(Kind::MutatingAdmissionPolicyBinding) {
+        let spec = binding.typed::<MutatingAdmissionPolicyBinding>().spec;
+        Some((spec.policy_name, spec.param_ref?))
+    } else {
+        let spec = binding.typed::<ValidatingAdmissionPolicyBinding>().spec;
+        Some((spec.policy_name, spec.param_ref?))
     }
 }

@@ -18,7 +18,13 @@ use minipod_proto::{
 };
 use serde_json::Value as Json;
 
-use super::{Extensions, Parsed, Payload, is_exempt, review::forbidden, run_blocking, webhook_rules::wanted_resource};
+use super::{
+    Extensions, Parsed, Payload, is_exempt,
+    policy_budget::{PolicyBudget, timed},
+    review::forbidden,
+    run_blocking,
+    webhook_rules::wanted_resource,
+};
 use crate::{
     registry::Registry,
     request::WriteRequest,
@@ -136,13 +142,19 @@ impl Extensions {
         request: &WriteRequest<'_>,
         payload: Payload<'_>,
     ) -> Result<(), ApiError> {
+        let mut budget = PolicyBudget::default();
         for request in request.as_reviewed() {
-            self.run_policies(&request, payload).await?;
+            self.run_policies(&request, payload, &mut budget).await?;
         }
         Ok(())
     }
 
-    async fn run_policies(&self, request: &WriteRequest<'_>, payload: Payload<'_>) -> Result<(), ApiError> {
+    async fn run_policies(
+        &self,
+        request: &WriteRequest<'_>,
+        payload: Payload<'_>,
+        budget: &mut PolicyBudget,
+    ) -> Result<(), ApiError> {
         let object = payload.object();
         let meta = object.meta();
         let mut all = self.validating_policies.bound(&self.registry, request, Some(&meta.name));
@@ -168,8 +180,11 @@ impl Extensions {
         }
         let namespace = self.namespace_object(&meta.namespace).await?;
         let authorize = self.authorizer(request.user);
-        let verdict = run_blocking(move || on_large_stack(|| evaluate(&evaluations, &namespace, &authorize))).await?;
-        let verdict = verdict.map_err(|message| ApiError::Refused { code: 500, message })?;
+        let before = std::mem::take(budget);
+        let answer =
+            run_blocking(move || on_large_stack(|| evaluate(&evaluations, &namespace, &authorize, before))).await?;
+        let (verdict, after) = answer.map_err(|message| ApiError::Refused { code: 500, message })?;
+        *budget = after;
         carry_out(verdict, request, &meta.name)
     }
 
@@ -280,16 +295,32 @@ fn service_account(name: &str) -> User {
     User { name: name.to_owned(), groups, ..User::default() }
 }
 
-fn evaluate(evaluations: &[Evaluation], namespace: &Json, authorize: &dyn Fn(&AccessRequest) -> Decision) -> Verdict {
+fn evaluate(
+    evaluations: &[Evaluation],
+    namespace: &Json,
+    authorize: &dyn Fn(&AccessRequest) -> Decision,
+    mut budget: PolicyBudget,
+) -> (Verdict, PolicyBudget) {
     let mut verdict = Verdict::default();
     for Evaluation { bound: BoundPolicy { policy, binding, .. }, request, params } in evaluations {
         let input = Input { request, namespace, authorize };
-        match params {
-            Ok(all) => all.iter().for_each(|params| verdict.evaluate(policy, binding, params, &input)),
-            Err(why) => verdict.fail(policy, binding, why),
+        if let Err(why) = params {
+            verdict.fail(policy, binding, why);
+        }
+        for params in params.iter().flatten() {
+            if let Err(why) = budget.check("validating") {
+                if !std::mem::replace(&mut budget.has_stopped_a_policy, true) {
+                    let (policy, binding) = (&policy.name, &binding.name);
+                    tracing::warn!(policy, binding, why, "a validating policy and those after it cannot run");
+                }
+                verdict.skip(policy, binding, why);
+                break;
+            }
+            let ((), time) = timed(|| verdict.evaluate(policy, binding, params, &input));
+            budget.count_run(time);
         }
     }
-    verdict
+    (verdict, budget)
 }
 
 /// Passes the warnings to the client and the annotations to the audit log, and turns a denial into the error.

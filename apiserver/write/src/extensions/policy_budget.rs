@@ -1,30 +1,30 @@
-//! Limits the work of all mutating policies for one write. The limit of a single expression is not enough, because a
-//! policy runs once for each binding and parameter.
+//! Limits the work of the policies for one write. The limit of a single expression is not enough, because a policy runs
+//! once for each binding and parameter. The mutating policies share one budget, and the validating policies another.
 
 use std::time::Duration;
 
 use minipod_apiserver_cel::cpu_time;
 use serde_json::Value as Json;
 
-/// A run is one mutation, or the conditions of a policy, with one parameter.
+/// A run is a validating policy, one mutation, or the conditions of a mutating policy, with one parameter.
 const MAX_RUNS: u32 = 1_000;
 /// The CPU time of all runs. Waiting does not count, because a busy machine must not make a write fail.
 const MAX_TIME: Duration = Duration::from_secs(5);
 /// The size of an object's JSON after a mutation.
 const MAX_OBJECT_BYTES: usize = 3 << 20;
 
-/// The work that the mutating policies have done for one write.
+/// The work that the mutating or the validating policies have done for one write.
 #[derive(Default)]
-pub(super) struct MutationBudget {
+pub(super) struct PolicyBudget {
     runs: u32,
     time: Duration,
     /// Whether a policy has failed because nothing was left.
     pub has_stopped_a_policy: bool,
 }
 
-impl MutationBudget {
-    /// Fails if no further run may begin.
-    pub fn check(&self) -> Result<(), String> {
+impl PolicyBudget {
+    /// Fails if no further run may begin. `sort` is `mutating` or `validating`.
+    pub fn check(&self, sort: &str) -> Result<(), String> {
         let used = if self.runs >= MAX_RUNS {
             format!("{MAX_RUNS} runs")
         } else if self.time >= MAX_TIME {
@@ -33,7 +33,7 @@ impl MutationBudget {
             return Ok(());
         };
         Err(format!(
-            "cost limit exceeded: the mutating policies of this write need more than {used}: want fewer mutations, \
+            "cost limit exceeded: the {sort} policies of this write need more than {used}: want fewer expressions, \
              bindings or selected parameters"
         ))
     }
@@ -75,11 +75,11 @@ mod tests {
     #[test]
     fn runs_and_time_add_up() {
         for (runs, each_ms, want) in [(999, 1, ""), (1_000, 1, "1000 runs"), (5, 999, ""), (6, 999, "5s")] {
-            let mut budget = MutationBudget::default();
+            let mut budget = PolicyBudget::default();
             for _ in 0..runs {
                 budget.count_run(Duration::from_millis(each_ms));
             }
-            let why = budget.check().err().unwrap_or_default();
+            let why = budget.check("mutating").err().unwrap_or_default();
             assert!(why.contains(want) && why.is_empty() == want.is_empty(), "{runs} {each_ms}: {why}");
         }
     }
