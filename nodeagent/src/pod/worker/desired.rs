@@ -41,6 +41,7 @@ impl Worker {
         let same_deadline = self.pod.spec().active_deadline_seconds == deadline_s;
         let is_pod_resized = self.pod.spec().resources != desired.pod.spec().resources;
         self.reports.note_images(&self.pod, &desired.pod);
+        self.note_pending_resize(&desired.pod);
         self.pod = desired.pod;
         self.reports.is_from_server = desired.is_from_server;
         if changed {

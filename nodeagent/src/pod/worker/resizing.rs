@@ -1,12 +1,30 @@
 //! Follows a resize from its beginning to its end, and tells users about both. [`crate::pod::plan::resize`] decides
 //! the steps.
 
+use minipod_proto::resize::{INFEASIBLE, pending};
+use minipod_proto::v1::Pod;
+
 use super::Worker;
 use crate::api::events::Severity;
 use crate::pod::plan::model::{ContainerSpecView, PodSpecView, Resources, Step};
 use crate::pod::plan::resize::{is_in_progress, pod_differs};
 
 impl Worker {
+    /// Records an event if a resize begins to wait, or waits for another reason. Call this before `new` replaces
+    /// `self.pod`.
+    pub(super) fn note_pending_resize(&self, new: &Pod) {
+        let Some(condition) = pending(new) else { return };
+        if pending(&self.pod).is_some_and(|old| old.reason == condition.reason && old.message == condition.message) {
+            return;
+        }
+        let (reason, words) = if condition.reason == INFEASIBLE {
+            ("ResizeInfeasible", "Pod resize infeasible")
+        } else {
+            ("ResizeDeferred", "Pod resize deferred")
+        };
+        self.pod_event(Severity::Warning, reason, format!("{words}: {}", condition.message));
+    }
+
     /// Call this when `self.spec` has replaced `old`. `is_pod_resized` says whether `spec.resources` has changed.
     pub(super) fn note_new_resources(&mut self, old: &PodSpecView, is_pod_resized: bool) {
         let has_changed = |container: &ContainerSpecView| {

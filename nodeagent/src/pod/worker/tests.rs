@@ -325,6 +325,18 @@ async fn a_change_of_resources_begins_once_however_often_it_is_tried() {
 }
 
 #[tokio::test]
+async fn a_resize_that_waits_gives_one_event_for_each_reason() {
+    let mut fixture = running_with_pod_limit();
+    for reason in ["Deferred", "Deferred", "Infeasible"] {
+        fixture.update_pod(|pod| {
+            set_pod_limit(pod, "1Gi");
+            pod.set_condition(minipod_proto::resize::PENDING, "True", reason, "no room", Time::default());
+        });
+    }
+    assert_eq!(fixture.events().await, ["ResizeDeferred", "ResizeInfeasible"]);
+}
+
+#[tokio::test]
 async fn a_resize_of_the_pod_alone_is_not_taken_for_a_change_of_its_helpers() {
     let mut fixture = running_with_pod_limit();
     fixture.worker.observed.containers.entry("helper".to_owned()).or_default().helper = Some(Box::default());
