@@ -7,6 +7,13 @@ use minipod_podshim::protocol::{Fault, Limits, Refused, Resize, SandboxPhase};
 use super::sandbox::{Explain as _, cgroup_refused};
 use super::{RequestId, Supervisor, refused};
 
+/// One change of a cgroup's limits.
+struct LimitChange<'a> {
+    group: &'a Group,
+    old: Limits,
+    new: Limits,
+}
+
 impl Supervisor {
     pub(super) fn resize(&mut self, request_id: RequestId, request: &Resize) {
         match self.try_resize(request) {
@@ -24,29 +31,28 @@ impl Supervisor {
         let runs = request.containers.iter().filter_map(|change| {
             let container = self.containers.get(&change.name)?;
             let is_alive = container.attempt() == change.attempt && container.may_have_processes();
-            is_alive.then(|| (&change.name, container.group().clone(), change.limits.clone().unwrap_or_default()))
+            let old = container.spec.limits.clone().unwrap_or_default();
+            let new = change.limits.clone().unwrap_or_default();
+            is_alive.then_some((&change.name, LimitChange { group: container.group(), old, new }))
         });
-        let runs: Vec<(&String, Group, Limits)> = runs.collect();
+        let runs: Vec<(&String, LimitChange)> = runs.collect();
         if let Some(limits) = &request.pod {
             check_memory("pod", &self.pod_group, limits)?;
         }
-        for (name, group, limits) in &runs {
-            check_memory(&format!("container {name:?}"), group, limits)?;
+        for (name, change) in &runs {
+            check_memory(&format!("container {name:?}"), change.group, &change.new)?;
         }
-        let set = |group: &Group, limits: &Limits| {
-            group.replace_limits(limits).map_err(|error: FileError| cgroup_refused(&error))
-        };
+        let mut changes: Vec<LimitChange> = runs.into_iter().map(|(_, change)| change).collect();
         if let Some(limits) = &request.pod {
-            set(&self.pod_group, &self.pod_group.at_least(limits))?;
+            let group = &self.pod_group;
+            let old = self.sandbox.spec.as_ref().and_then(|spec| spec.limits.clone()).unwrap_or_default();
+            let widest = group.at_least(limits);
+            changes.insert(0, LimitChange { group, old, new: widest.clone() });
+            changes.push(LimitChange { group, old: widest, new: limits.clone() });
         }
-        for (_, group, limits) in &runs {
-            set(group, limits)?;
-        }
-        if let Some(limits) = &request.pod {
-            set(&self.pod_group, limits)?;
-            if let Some(spec) = &mut self.sandbox.spec {
-                spec.limits = Some(limits.clone());
-            }
+        apply_or_undo(&changes).map_err(|error| cgroup_refused(&error))?;
+        if let (Some(limits), Some(spec)) = (&request.pod, &mut self.sandbox.spec) {
+            spec.limits = Some(limits.clone());
         }
         for change in &request.containers {
             if let Some(container) =
@@ -57,6 +63,23 @@ impl Supervisor {
         }
         Ok(())
     }
+}
+
+/// Applies the changes in their order. After a refusal of the kernel, it restores the old limits in the opposite order,
+/// because the agent takes a failed resize for one that has changed nothing.
+fn apply_or_undo(changes: &[LimitChange]) -> Result<(), FileError> {
+    for (index, change) in changes.iter().enumerate() {
+        let Err(error) = change.group.replace_limits(&change.new) else { continue };
+        // The refused change may have written some of its files.
+        for begun in changes.iter().take(index + 1).rev() {
+            if check_memory("cgroup", begun.group, &begun.old).is_ok() {
+                // The first error is the one that the user needs.
+                let _ = begun.group.replace_limits(&begun.old);
+            }
+        }
+        return Err(error);
+    }
+    Ok(())
 }
 
 /// Refuses a memory limit below the memory in use, because the kernel would then kill processes. A limit that is not
@@ -73,4 +96,34 @@ fn check_memory(subject: &str, group: &Group, limits: &Limits) -> Result<(), Ref
          usage would kill processes, so the node tries again later"
     );
     Err(refused("resize the pod", "", Fault::Container).because(&why))
+}
+
+#[cfg(test)]
+mod tests {
+    use minipod_podshim::cgroup::Cgroups;
+
+    use super::*;
+
+    fn quota(quota_us: u64) -> Limits {
+        Limits { cpu_quota_us: Some(quota_us), ..Limits::default() }
+    }
+
+    /// Uses the machine's real hierarchies, of either version.
+    #[test]
+    fn a_refused_write_undoes_the_earlier_writes_of_a_resize() {
+        let cgroups = Cgroups::detect().expect("cgroups are mounted");
+        let root = format!("minipod-test-undo-{}", std::process::id());
+        let pod = cgroups.pod(&root, "pod");
+        let (first, second) = (pod.child("a.0"), pod.child("b.0"));
+        // The kernel refuses a quota below 1 ms.
+        let changes = [(&pod, 80_000), (&first, 70_000), (&second, 1)].map(|(group, quota_us)| {
+            group.create(&quota(20_000)).expect("create (needs root and a writable /sys/fs/cgroup)");
+            LimitChange { group, old: quota(20_000), new: quota(quota_us) }
+        });
+        let result = apply_or_undo(&changes);
+        let found = [&pod, &first, &second].map(Group::cpu_quota_us);
+        cgroups.pod(&root, "").remove_when_empty().expect("remove");
+        assert!(result.is_err());
+        assert_eq!(found, [Some(20_000); 3]);
+    }
 }
