@@ -6,13 +6,16 @@ use std::{
     net::{IpAddr, Ipv4Addr, SocketAddr},
 };
 
-use minipod_api_types::ClusterView;
+use minipod_api_types::{ClusterView, Service};
 use minipod_apiserver_storage::error::ApiError;
 use minipod_decisions::{
     exposure::{self, BALANCER_SWITCH, Exposure, Place, SWITCH_NAMESPACE},
     service_ranges::further_ranges,
 };
-use minipod_proto::{Kind, v1::ObjectMeta};
+use minipod_proto::{
+    Kind,
+    v1::{Object, ObjectMeta},
+};
 
 use crate::registry::{Registry, addresses::NODE_PORTS};
 
@@ -57,8 +60,8 @@ fn address_problems(registry: &Registry, old: &Exposure, new: &Exposure) -> Vec<
     problems
 }
 
-/// The addresses of the nodes, the API servers and the pool, and the external IPs. A further range of Services may
-/// contain them. As a cluster IP, such an address would no longer lead to its holder.
+/// The addresses of the nodes, the API servers, the pool and other balancers, and the external IPs. A further range of
+/// Services may contain them. As a cluster IP, such an address would no longer lead to its holder.
 pub(super) fn outer_addresses(registry: &Registry) -> BTreeSet<Ipv4Addr> {
     let cache = &*registry.cache;
     let mut all: Vec<IpAddr> = server_ports(registry).iter().map(SocketAddr::ip).collect();
@@ -68,11 +71,19 @@ pub(super) fn outer_addresses(registry: &Registry) -> BTreeSet<Ipv4Addr> {
         all.extend(addresses.filter_map(|address| address.address.parse::<IpAddr>().ok()));
     }
     for service in cache.exposed_services() {
-        all.extend(Exposure::of(&service).external_ips());
+        all.extend(outer_addresses_of(&service));
     }
     let pool = exposure::pool(cache);
     let of_pool = pool.addresses.into_iter().chain(pool.classes).chain(pool.gateway).chain(pool.api);
     all.into_iter().filter_map(|ip| if let IpAddr::V4(ip) = ip { Some(ip) } else { None }).chain(of_pool).collect()
+}
+
+/// The external IPs of a Service, and the addresses that a balancer has given it.
+fn outer_addresses_of(object: &Object) -> Vec<IpAddr> {
+    let service = Service::of(object);
+    let exposure = Exposure::with_spec(object, &service.spec);
+    let given = service.status.load_balancer.ingress.iter().filter_map(|entry| entry.ip.parse::<IpAddr>().ok());
+    exposure.external_ips().chain(given).collect()
 }
 
 /// The ports of the API servers that advertise an address, and not a name.
@@ -135,5 +146,25 @@ pub fn check_balancer_switch(old: Option<&ObjectMeta>, new: &ObjectMeta) -> Resu
             Err(ApiError::Invalid(format!("metadata.annotations[{BALANCER_SWITCH}]: found {value:?}: want on or off")))
         }
         _ => Ok(()),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn further_ranges_leave_out_the_addresses_of_another_balancer() {
+        let json = json!({
+            "apiVersion": "v1",
+            "kind": "Service",
+            "metadata": {"namespace": "n", "name": "s"},
+            "spec": {"type": "LoadBalancer", "externalIPs": ["10.44.0.1"]},
+            "status": {"loadBalancer": {"ingress": [{"hostname": "example.com"}, {"ip": "10.44.0.2"}]}},
+        });
+        let service = Object::from_json(Kind::Service, json).expect("a Service");
+        assert_eq!(outer_addresses_of(&service), [IpAddr::from([10, 44, 0, 1]), IpAddr::from([10, 44, 0, 2])]);
     }
 }
