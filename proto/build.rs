@@ -37,6 +37,9 @@ const NOT_IN_JSON: &[&str] = &[
     "NodeStatus.refusedPorts",
     "NodeStatus.gateway",
     "NodeStatus.movingAddresses",
+    "NodeStatus.network",
+    "NodeNetwork.stage",
+    "NodePath.state",
     "PodSpec.helpers",
     "PodSpec.additions",
     "PodStatus.helpers",
@@ -187,6 +190,7 @@ const BOXED: &[&str] = &[
     "PodStatus.resources",
     "NodeStatus.gateway",
     "NodeStatus.movingAddresses",
+    "NodeStatus.network",
 ];
 
 fn main() {
