@@ -28,6 +28,7 @@ mod client;
 mod cluster_keys;
 pub mod daemon;
 mod discovery;
+mod encryption;
 mod error;
 #[cfg(any(test, feature = "fake"))]
 pub mod fake;

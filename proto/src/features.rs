@@ -14,6 +14,8 @@ pub const CLAIM_WORK: &str = "ClaimWork";
 pub const GATEWAY: &str = "Gateway";
 /// The node's gateway also listens at the ports to which the gateway's Service leads.
 pub const GATEWAY_SERVICE: &str = "GatewayService";
+/// The node's agent can encrypt the packets between nodes, and reports `status.network`.
+pub const ENCRYPTION: &str = "Encryption";
 /// The node's agent changes `spec.resources` of a running pod. Kubernetes' nodes declare the same name.
 pub const POD_LEVEL_RESIZE: &str = "InPlacePodLevelResourcesVerticalScaling";
 /// The node's agent resizes an init container that is no sidecar. Kubernetes' nodes declare the same name.

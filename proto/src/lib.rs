@@ -20,6 +20,7 @@
 //! - [`sidecars`] has the kinds Sidecar and ClusterSidecar, and [`helpers`] the containers that pods get from them.
 //! - [`default_tolerations`] and [`token_volume`] have the parts that the API server adds to a new pod.
 //! - [`node_loss`] decides what happens to the pods of a lost or tainted node.
+//! - [`encryption`] has the stages of the encrypted network, and decides which nodes are relays.
 //! - [`sleep`] has the annotations and conditions of workloads that sleep.
 //! - [`sleep_ignore`] has the annotations for the traffic that does not keep them awake.
 #![forbid(unsafe_code)]
@@ -42,6 +43,7 @@ pub mod defaults;
 pub mod disruption;
 mod documents;
 pub mod duration;
+pub mod encryption;
 pub mod event_sources;
 pub mod features;
 pub mod helpers;

@@ -1,0 +1,150 @@
+//! The facts about the encrypted network between nodes that the API server, the agent and `minictl` share.
+
+use crate::{
+    Resource,
+    v1::{EncryptionStage, Node, NodeNetwork},
+};
+
+/// The label with which an administrator allows (`true`) or forbids (`false`) a node to be a relay.
+pub const RELAY_LABEL: &str = "minipod.dev/relay";
+/// The default UDP port of a node for WireGuard.
+pub const DEFAULT_PORT: u16 = 7657;
+/// Maximum number of entries in [`NodeNetwork::addresses`].
+pub const MAX_ADDRESSES: usize = 4;
+/// Maximum number of entries in [`NodeNetwork::paths`].
+pub const MAX_PATHS: usize = 32;
+/// The type of the condition that is true while a node's pods cannot reach those of some other node.
+pub const NETWORK_UNAVAILABLE: &str = "NetworkUnavailable";
+
+impl EncryptionStage {
+    /// The stages, from plain to encrypted. The operators `<` and `>` follow this order, with `Unspecified` first.
+    pub const ALL: [Self; 4] = [Self::Off, Self::Prepared, Self::Sending, Self::On];
+
+    /// The stage's name in messages.
+    #[must_use]
+    pub fn name(self) -> &'static str {
+        match self {
+            Self::Unspecified => "unknown",
+            Self::Off => "Off",
+            Self::Prepared => "Prepared",
+            Self::Sending => "Sending",
+            Self::On => "On",
+        }
+    }
+
+    /// The neighbouring stage on the way to `goal`. `None` at the goal, and if one of the stages is `Unspecified`.
+    #[must_use]
+    pub fn next_towards(self, goal: Self) -> Option<Self> {
+        let position = |wanted: Self| Self::ALL.iter().position(|stage| *stage == wanted);
+        let (from, to) = (position(self)?, position(goal)?);
+        (from != to).then(|| Self::ALL[if from < to { from + 1 } else { from - 1 }])
+    }
+
+    /// Whether nodes in this stage encrypt the packets that they send.
+    #[must_use]
+    pub fn sends_encrypted(self) -> bool {
+        self >= Self::Sending
+    }
+}
+
+impl Node {
+    /// The node's part in the network between the nodes. `None` if its agent is too old to encrypt.
+    #[must_use]
+    pub fn network(&self) -> Option<&NodeNetwork> {
+        self.status().network.as_deref()
+    }
+
+    /// The stage that the node has reached. An agent that is too old to encrypt is in the stage Off.
+    #[must_use]
+    pub fn encryption_stage(&self) -> EncryptionStage {
+        self.network().map_or(EncryptionStage::Off, |network| network.stage().max(EncryptionStage::Off))
+    }
+}
+
+/// Whether a node may pass on the packets of other nodes: as [`RELAY_LABEL`] says, or else if its machine has an API
+/// server. The role `control-plane` does not count, because a node can give it to itself.
+#[must_use]
+pub fn is_relay(node: &Node) -> bool {
+    match node.meta().labels.get(RELAY_LABEL) {
+        Some(value) => value == "true",
+        None => node.network().is_some_and(|network| network.has_api_server),
+    }
+}
+
+/// One word for the paths from a node to the others: `broken`, `plain`, `relayed` or `encrypted`. The first word that
+/// fits counts, and one path is enough for `broken` and `relayed`.
+#[must_use]
+pub fn network_word(node: &Node) -> &'static str {
+    if node.condition(NETWORK_UNAVAILABLE).is_some_and(|condition| condition.status == "True") {
+        "broken"
+    } else if !node.encryption_stage().sends_encrypted() {
+        "plain"
+    } else if node.network().is_some_and(|network| network.paths.iter().any(|path| !path.relay.is_empty())) {
+        "relayed"
+    } else {
+        "encrypted"
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::v1::{
+        EncryptionStage::{Off, On, Prepared, Sending, Unspecified},
+        NodePath, Time,
+    };
+
+    fn node(network: NodeNetwork) -> Node {
+        let mut node = Node::default();
+        node.status_mut().network = Some(Box::new(network));
+        node
+    }
+
+    #[test]
+    fn the_way_to_a_stage_leads_through_its_neighbours() {
+        for (from, goal, next) in [
+            (Off, On, Some(Prepared)),
+            (Sending, On, Some(On)),
+            (On, Off, Some(Sending)),
+            (Prepared, Off, Some(Off)),
+            (On, On, None),
+            (Unspecified, On, None),
+            (Off, Unspecified, None),
+        ] {
+            assert_eq!(from.next_towards(goal), next, "{from:?} to {goal:?}");
+        }
+    }
+
+    #[test]
+    fn the_label_decides_before_the_api_server() {
+        for (label, has_api_server, want) in [
+            (None, true, true),
+            (None, false, false),
+            (Some((RELAY_LABEL, "true")), false, true),
+            (Some((RELAY_LABEL, "false")), true, false),
+            (Some((RELAY_LABEL, "yes")), true, false),
+            (Some(("node-role.kubernetes.io/control-plane", "")), false, false),
+        ] {
+            let mut node = node(NodeNetwork { has_api_server, ..NodeNetwork::default() });
+            node.meta_mut().labels.extend(label.map(|(key, value)| (key.to_owned(), value.to_owned())));
+            assert_eq!(is_relay(&node), want, "{label:?} {has_api_server}");
+        }
+    }
+
+    #[test]
+    fn the_word_names_the_worst_path() {
+        assert_eq!(network_word(&Node::default()), "plain");
+        for (stage, relay, is_unavailable, want) in [
+            (Prepared, "hub", "False", "plain"),
+            (Off, "", "True", "broken"),
+            (Sending, "", "Unknown", "encrypted"),
+            (On, "hub", "False", "relayed"),
+            (On, "hub", "True", "broken"),
+        ] {
+            let paths = vec![NodePath { relay: relay.into(), ..NodePath::default() }];
+            let mut node = node(NodeNetwork { stage: stage.into(), paths, ..NodeNetwork::default() });
+            node.status_mut().set_condition(NETWORK_UNAVAILABLE, is_unavailable, "", "", Time::default());
+            assert_eq!(network_word(&node), want, "{stage:?} {relay} {is_unavailable}");
+        }
+    }
+}
