@@ -89,7 +89,7 @@ pub struct Config {
     #[arg(long = "taint", value_parser = parse_taint)]
     pub taints: Vec<Taint>,
     /// The node's IP address [default: the one that it uses to reach the first API server].
-    #[arg(long)]
+    #[arg(long, env = "MINIPOD_NODE_IP")]
     pub node_ip: Option<IpAddr>,
     /// File with the nameservers and search domains for pods that use the node's DNS settings.
     #[arg(long, default_value = "/etc/resolv.conf")]

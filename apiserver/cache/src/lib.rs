@@ -98,6 +98,8 @@ pub struct ReplicaSeen {
     pub key: String,
     /// The address of its secure port, `HOST:PORT`; empty if it has none.
     pub secure: String,
+    /// See [`ReplicaSummary::second`].
+    pub second: String,
     /// See [`ReplicaSummary::flags`].
     pub flags: Vec<String>,
     /// See [`ReplicaSummary::knows_additions`].

@@ -40,6 +40,9 @@ pub struct ReplicaSummary {
     /// Its flags that should be equal on all servers, `--NAME=VALUE` each. Version 0.1.1 writes none.
     #[prost(string, repeated, tag = "6")]
     pub flags: Vec<String>,
+    /// The address of its secure port in the other IP family, `HOST:PORT`; empty if it has none.
+    #[prost(string, tag = "7")]
+    pub second: String,
     /// Whether it keeps `spec.additions` of the pods that it writes. Version 0.1.1 drops that field.
     #[prost(bool, tag = "20")]
     pub knows_additions: bool,

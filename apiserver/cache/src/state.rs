@@ -480,11 +480,12 @@ impl CacheState {
         match content {
             StoreRecord::Ledger(node, ledger) => set(&mut self.ledgers, node, ledger.map(|ledger| (ledger, revision))),
             StoreRecord::Replica(id, summary) => {
-                let seen =
-                    summary.map(|ReplicaSummary { address, nodes, relay, key, secure, flags, knows_additions }| {
+                let seen = summary.map(
+                    |ReplicaSummary { address, nodes, relay, key, secure, second, flags, knows_additions }| {
                         let nodes = nodes.into();
-                        ReplicaSeen { address, nodes, relay, key, secure, flags, knows_additions, at, revision }
-                    });
+                        ReplicaSeen { address, nodes, relay, key, secure, second, flags, knows_additions, at, revision }
+                    },
+                );
                 set(&mut self.replicas, id, seen);
             }
             StoreRecord::Session(node, record) => {

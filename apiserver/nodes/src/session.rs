@@ -27,7 +27,10 @@ use futures_util::{
 use minipod_apiserver_cache::{Cut, Delivery, Filter, Subscription, wire::EncodedMessage};
 use minipod_apiserver_kinds::pod::merge_report;
 use minipod_apiserver_storage::{CommitOutcome, Guard, KeyWrite, Part, StoreError, error::ApiError, keys};
-use minipod_apiserver_tunnels::sessions::{Ending, SessionSlot, Sessions};
+use minipod_apiserver_tunnels::{
+    servers::second_addresses,
+    sessions::{Ending, SessionSlot, Sessions},
+};
 use minipod_apiserver_write::{
     events::Recorder,
     registry::{Registry, UsualReport, Verdict, delete, returns_after_eviction, successor},
@@ -107,6 +110,7 @@ impl Shared {
     pub fn api_servers(&self) -> ApiServers {
         ApiServers {
             addresses: self.sessions.servers.borrow().clone(),
+            second_addresses: second_addresses(self.sessions.identity(), &self.registry.cache),
             service_address: self.registry.settings.get().services.api_address().to_string(),
         }
     }

@@ -35,6 +35,12 @@ pub fn secure_addresses(own: &Identity, cache: &Cache) -> Vec<String> {
     found
 }
 
+/// For the secure port of each known API server that has both IPv4 and IPv6: its address in the other family.
+pub fn second_addresses(own: &Identity, cache: &Cache) -> BTreeMap<String, String> {
+    let others = cache.replicas().into_values().map(|seen| (seen.secure, seen.second));
+    others.chain([(own.secure.clone(), own.second.clone())]).filter(|(_, second)| !second.is_empty()).collect()
+}
+
 /// The flags of all running API servers, of those that should be equal on all. This server comes first.
 pub fn flags_of_running(own: &Identity, cache: &Cache) -> Vec<ServerFlags> {
     let mut others = BTreeMap::new();

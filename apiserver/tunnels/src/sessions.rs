@@ -34,6 +34,8 @@ pub struct Identity {
     pub key: String,
     /// The address of the secure port, `HOST:PORT`; empty if there is none.
     pub secure: String,
+    /// See [`ReplicaSummary::second`].
+    pub second: String,
     /// See [`ReplicaSummary::flags`].
     pub flags: Vec<String>,
 }
@@ -43,15 +45,16 @@ impl Identity {
     /// nodes whose sessions it holds.
     #[must_use]
     pub fn summary(&self, nodes: Vec<String>) -> ReplicaSummary {
-        let Identity { address, relay, key, secure, flags, .. } = self.clone();
-        ReplicaSummary { address, nodes, relay, key, secure, flags, knows_additions: true }
+        let Identity { address, relay, key, secure, second, flags, .. } = self.clone();
+        ReplicaSummary { address, nodes, relay, key, secure, second, flags, knows_additions: true }
     }
 
     /// The identity of a starting server, with a random id and a random secret.
     #[must_use]
     pub fn new(address: String, relay: String) -> Identity {
         let random = || uuid::Uuid::new_v4().to_string();
-        Identity { id: random(), address, relay, key: random(), secure: String::new(), flags: Vec::new() }
+        let (secure, second) = (String::new(), String::new());
+        Identity { id: random(), address, relay, key: random(), secure, second, flags: Vec::new() }
     }
 }
 

@@ -4,6 +4,7 @@
 //! (`memory`), the machine's clocks (`clock`), panics (`panics`), the texts of errors (`report`), byte streams for
 //! blocking code (`blocking_pipe`), the traits of gRPC services (`grpc`), and the program's version (`version`).
 //! `data_mark` lets a daemon wait for a missing disk. `exposition` prints Prometheus' text format.
+//! `ip` finds the machine's addresses, and listens at IPv4 and IPv6.
 //! `unverified_tls` connects to pods whose certificates nobody can check. [`lock`] ignores a mutex's poison.
 #![deny(unsafe_code)]
 
@@ -15,6 +16,7 @@ pub mod data_mark;
 pub mod exposition;
 pub mod grpc;
 pub mod http;
+pub mod ip;
 pub mod log_line;
 #[allow(unsafe_code, reason = "an allocator is unsafe code")]
 pub mod memory;

@@ -66,7 +66,8 @@ impl KnownServers {
             Some(advertised) => service.zip(server_for_pods(server, advertised).await).or(old.forward),
             None => None,
         };
-        let new = ServerRecord { addresses: merge_addresses(&old.addresses, &running.addresses), forward };
+        let addresses = merge_addresses(&old.addresses, &in_family_of(server, running));
+        let new = ServerRecord { addresses, forward };
         if new == old {
             return;
         }
@@ -83,6 +84,22 @@ impl KnownServers {
             &serde_json::to_vec(record)?,
         )
     }
+}
+
+/// One address for each running server. Of a server with IPv4 and IPv6, it is the address in the family of the URL
+/// `server`, which is known to work on this machine.
+fn in_family_of(server: &str, running: &ApiServers) -> Vec<String> {
+    let family = is_ipv4(server.trim_start_matches("https://"));
+    let choose = |address: &String| {
+        let second = running.second_addresses.get(address).filter(|second| is_ipv4(second) == family);
+        second.unwrap_or(address).clone()
+    };
+    running.addresses.iter().map(choose).collect()
+}
+
+/// Whether `HOST:PORT` has an IPv4 address. `None` for a host name.
+fn is_ipv4(address: &str) -> Option<bool> {
+    address.parse::<SocketAddr>().ok().map(|address| address.is_ipv4())
 }
 
 fn merge_addresses(before: &[String], running: &[String]) -> Vec<String> {
@@ -114,6 +131,23 @@ async fn server_for_pods(server: &str, advertised: &str) -> Option<SocketAddrV4>
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_server_with_both_families_is_known_in_the_family_of_the_session() {
+        let seconds = [("192.0.2.1:1", "[2001:db8::1]:1"), ("[2001:db8::2]:1", "192.0.2.2:1")];
+        let running = ApiServers {
+            addresses: ["192.0.2.1:1", "[2001:db8::2]:1", "192.0.2.3:1"].map(String::from).to_vec(),
+            second_addresses: seconds.map(|(first, second)| (first.to_owned(), second.to_owned())).into(),
+            ..ApiServers::default()
+        };
+        for (server, known) in [
+            ("https://192.0.2.1:1", "192.0.2.1:1 192.0.2.2:1 192.0.2.3:1"),
+            ("https://[2001:db8::1]:1", "[2001:db8::1]:1 [2001:db8::2]:1 192.0.2.3:1"),
+            ("https://api.example:1", "192.0.2.1:1 [2001:db8::2]:1 192.0.2.3:1"),
+        ] {
+            assert_eq!(in_family_of(server, &running).join(" "), known, "{server}");
+        }
+    }
 
     #[test]
     fn a_few_servers_that_are_gone_stay_behind_those_that_run() {

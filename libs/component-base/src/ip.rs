@@ -1,0 +1,120 @@
+//! This machine's IP addresses, and ports that take both IPv4 and IPv6.
+
+use std::io;
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, UdpSocket};
+
+use nix::sys::socket::{setsockopt, sockopt};
+use tokio::net::{TcpListener, TcpSocket};
+
+/// Addresses that are reserved for documentation (RFC 5737, RFC 3849), so only a default route leads to them.
+const BEYOND_DEFAULT_ROUTES: [IpAddr; 2] =
+    [IpAddr::V4(Ipv4Addr::new(192, 0, 2, 1)), IpAddr::V6(Ipv6Addr::new(0x2001, 0xdb8, 0xffff, 0xffff, 0, 0, 0, 1))];
+/// The kernel's list of IPv6 addresses.
+const IPV6_ADDRESSES: &str = "/proc/net/if_inet6";
+/// Flags in that list (`linux/if_addr.h`).
+const TEMPORARY: u32 = 0x01;
+const DEPRECATED: u32 = 0x20;
+/// Maximum number of connections that wait to be accepted. All nodes connect while an API server starts, and a node
+/// that finds the queue full loses seconds. The kernel's `net.core.somaxconn` may lower the number.
+const BACKLOG: u32 = 8_192;
+
+/// The address for [`listen`] that stands for all addresses: `::`, or `0.0.0.0` if the kernel has no IPv6.
+#[must_use]
+pub fn any_address() -> IpAddr {
+    if is_own(Ipv6Addr::UNSPECIFIED.into()) { Ipv6Addr::UNSPECIFIED.into() } else { Ipv4Addr::UNSPECIFIED.into() }
+}
+
+/// Listens at an address. `::` takes IPv4 too, whatever `net.ipv6.bindv6only` says. The address of an IPv4 client then
+/// has the form `::ffff:A.B.C.D`, which [`IpAddr::to_canonical`] undoes.
+///
+/// # Errors
+/// When the port is in use, or the machine lacks the address.
+pub fn listen(address: SocketAddr) -> io::Result<TcpListener> {
+    let socket = if address.is_ipv4() { TcpSocket::new_v4() } else { TcpSocket::new_v6() }?;
+    if address.is_ipv6() {
+        setsockopt(&socket, sockopt::Ipv6V6Only, &false)?;
+    }
+    socket.set_reuseaddr(true)?;
+    socket.bind(address)?;
+    socket.listen(BACKLOG)
+}
+
+/// Whether this machine has the address.
+#[must_use]
+pub fn is_own(address: IpAddr) -> bool {
+    UdpSocket::bind((address, 0)).is_ok()
+}
+
+/// The source addresses of this machine's default routes, that of IPv4 first.
+#[must_use]
+pub fn default_addresses() -> Vec<IpAddr> {
+    BEYOND_DEFAULT_ROUTES.into_iter().filter_map(address_towards).collect()
+}
+
+/// The address at which `target` can reach this machine: the source address of the route there. `None` without a route,
+/// or if the source is valid only on its link. The kernel sends no packet for this.
+#[must_use]
+pub fn address_towards(target: IpAddr) -> Option<IpAddr> {
+    let any: IpAddr = if target.is_ipv4() { Ipv4Addr::UNSPECIFIED.into() } else { Ipv6Addr::UNSPECIFIED.into() };
+    let socket = UdpSocket::bind((any, 0)).ok()?;
+    socket.connect((target, 9)).ok()?;
+    match socket.local_addr().ok()?.ip() {
+        // The kernel chooses these addresses when a machine has a route, but no address for it.
+        source if source.is_unspecified() || (source.is_loopback() && !target.is_loopback()) => None,
+        IpAddr::V6(source) if source.is_unicast_link_local() => None,
+        IpAddr::V6(source) => {
+            let listed = std::fs::read_to_string(IPV6_ADDRESSES).unwrap_or_default();
+            Some(lasting_address(source, &listed).into())
+        }
+        source => Some(source),
+    }
+}
+
+/// A temporary address (RFC 8981) ends after some days, so the lasting address of the same /64 takes its place.
+/// `listed` is the content of [`IPV6_ADDRESSES`].
+fn lasting_address(source: Ipv6Addr, listed: &str) -> Ipv6Addr {
+    let addresses: Vec<(Ipv6Addr, u32)> = listed.lines().filter_map(address_with_flags).collect();
+    let is_temporary = addresses.iter().any(|(address, flags)| *address == source && flags & TEMPORARY != 0);
+    let mut neighbours = addresses.iter().filter(|(address, _)| address.segments()[..4] == source.segments()[..4]);
+    let lasting = neighbours.find(|(_, flags)| is_temporary && flags & (TEMPORARY | DEPRECATED) == 0);
+    lasting.map_or(source, |(address, _)| *address)
+}
+
+fn address_with_flags(line: &str) -> Option<(Ipv6Addr, u32)> {
+    let mut fields = line.split_whitespace();
+    let address = u128::from_str_radix(fields.next()?, 16).ok()?;
+    Some((address.into(), u32::from_str_radix(fields.nth(3)?, 16).ok()?))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_temporary_address_gives_way_to_the_lasting_one_of_its_network() {
+        let listed = "\
+            20010db8000100000000000000000001 02 40 00 01     eth0
+            20010db8000100000000000000000002 02 40 00 20     eth0
+            20010db8000100000000000000000003 02 40 00 00     eth0
+            20010db8000100000000000000000004 02 40 00 80     eth0
+            20010db8000200000000000000000001 02 40 00 01     eth0";
+        for (source, lasting) in [
+            ("2001:db8:1::1", "2001:db8:1::3"),
+            ("2001:db8:1::4", "2001:db8:1::4"),
+            ("2001:db8:2::1", "2001:db8:2::1"),
+            ("2001:db8:1::9", "2001:db8:1::9"),
+        ] {
+            assert_eq!(lasting_address(source.parse().expect(source), listed).to_string(), lasting, "{source}");
+        }
+    }
+
+    #[tokio::test]
+    async fn the_port_at_all_addresses_takes_both_families() {
+        let listener = listen(SocketAddr::new(any_address(), 0)).expect("a port");
+        let port = listener.local_addr().expect("an address").port();
+        for loopback in [IpAddr::from(Ipv4Addr::LOCALHOST), Ipv6Addr::LOCALHOST.into()] {
+            let _client = tokio::net::TcpStream::connect((loopback, port)).await.expect("a connection");
+            assert_eq!(listener.accept().await.expect("a client").1.ip().to_canonical(), loopback);
+        }
+    }
+}
