@@ -9,6 +9,7 @@ mod cli;
 mod gateway;
 mod help;
 mod kubectl;
+mod network;
 mod restore;
 mod sidecars;
 mod terminal;

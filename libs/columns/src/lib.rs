@@ -17,7 +17,7 @@ use minipod_proto::selector::LabelSelector;
 use minipod_proto::v1::{
     Event, IntOrString, Node, Object, PersistentVolumeClaim, Pod, PodDisruptionBudget, Time, object,
 };
-use minipod_proto::{Kind, Resource, claims};
+use minipod_proto::{Kind, Resource, claims, encryption, node_loss};
 
 pub use documents::last_check;
 use pod_status::summary;
@@ -81,7 +81,7 @@ pub fn titles(kind: Kind, columns: Columns<'_>) -> Vec<String> {
             } else {
                 &["NAME", "STATUS", "AGE", "VERSION"]
             },
-            &["INTERNAL-IP", "POD-CIDR", "CPU", "MEMORY", "OS-IMAGE", "KERNEL-VERSION"],
+            &["INTERNAL-IP", "POD-CIDR", "CPU", "MEMORY", "OS-IMAGE", "KERNEL-VERSION", "NETWORK"],
         ),
         Kind::Namespace => (&["NAME", "STATUS", "AGE"], &[]),
         Kind::Event => (&["LAST SEEN", "TYPE", "REASON", "OBJECT", "MESSAGE"], &["SOURCE", "COUNT", "NAME"]),
@@ -256,6 +256,7 @@ fn node_wide(node: &Node) -> Vec<String> {
         allocatable("memory"),
         or_none(&info.os_image),
         or_none(&info.kernel_version),
+        if node_loss::is_marked_silent(node) { "<unknown>" } else { encryption::network_word(node) }.to_owned(),
     ]
 }
 

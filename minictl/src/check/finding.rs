@@ -167,4 +167,6 @@ pub struct Judgement {
     pub gaps: Vec<Gap>,
     /// Sentences about risks that break no invariant. The report has those of the last look.
     pub warnings: Vec<String>,
+    /// Sentences about things that work, but that the user may not expect.
+    pub notes: Vec<String>,
 }

@@ -17,6 +17,7 @@ pub struct Report {
     violations: Vec<(Invariant, String)>,
     gaps: Vec<(Invariant, String)>,
     warnings: Vec<String>,
+    notes: Vec<String>,
     settings: Vec<String>,
     revision: i64,
     nodes: usize,
@@ -33,6 +34,7 @@ impl Report {
             violations,
             gaps,
             warnings: judgement.warnings.clone(),
+            notes: judgement.notes.clone(),
             settings: facts.store.settings.clone(),
             revision: facts.store.revision,
             nodes: facts.store.nodes.len(),
@@ -79,6 +81,7 @@ impl Report {
             "pods": self.pods,
             "invariants": Invariant::ALL.map(of_invariant),
             "warnings": self.warnings,
+            "notes": self.notes,
             "settings": self.settings,
         })
     }
@@ -116,11 +119,13 @@ impl fmt::Display for Report {
                 }
             }
         }
-        for warning in self.warnings.iter().take(SHOWN) {
-            writeln!(f, "warning: {}", text::line(warning))?;
-        }
-        if self.warnings.len() > SHOWN {
-            writeln!(f, "warning: and {} more; -o json shows all", self.warnings.len() - SHOWN)?;
+        for (title, sentences) in [("warning", &self.warnings), ("note", &self.notes)] {
+            for sentence in sentences.iter().take(SHOWN) {
+                writeln!(f, "{title}: {}", text::line(sentence))?;
+            }
+            if sentences.len() > SHOWN {
+                writeln!(f, "{title}: and {} more; -o json shows all", sentences.len() - SHOWN)?;
+            }
         }
         if !self.settings.is_empty() {
             writeln!(f, "settings: {}", text::line(&self.settings.join(" ")))?;
@@ -144,7 +149,8 @@ mod tests {
         let invariants = &[Invariant::Orphans, Invariant::Alive];
         let gap = Gap { invariants, source: Source::Lists, text: "node a: old".into(), is_transient: false };
         let violations = (0..12).map(|n| (Invariant::Orphans, format!("\x1b[2J{n}"))).collect();
-        let judgement = Judgement { gaps: vec![gap], warnings: vec!["a\x1b risk".into()], ..Judgement::default() };
+        let (warnings, notes) = (vec!["a\x1b risk".into()], vec!["plain".into()]);
+        let judgement = Judgement { gaps: vec![gap], warnings, notes, ..Judgement::default() };
         let report = Report::new(&Facts::default(), violations, &judgement);
         let shown = report.to_string();
         let results: Vec<&str> =
@@ -156,6 +162,7 @@ mod tests {
         );
         assert_eq!(results[8..], ["N  holds", "V  holds", "E  holds"]);
         assert!(shown.contains("\nwarning: a") && report.broken().len() == 12, "{shown}");
+        assert!(shown.contains("\nnote: plain\n") && report.json()["notes"] == json!(["plain"]), "{shown}");
         assert_eq!(report.json()["warnings"], json!(report.warnings()));
         assert!(shown.contains("and 2 more") && !shown.contains('\x1b'), "{shown}");
         assert_eq!(report.unchecked(), ["O: node a: old", "A: node a: old"]);

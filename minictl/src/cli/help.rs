@@ -14,7 +14,7 @@ const GROUPS: [(&str, &str); 10] = [
     ("Work in containers", "logs exec attach cp port-forward debug"),
     ("Keep data safe", "volume backup"),
     ("Manage nodes", "node cordon uncordon taint drain evict image"),
-    ("Manage the cluster", "init token join address uninstall auth secrets gateway store"),
+    ("Manage the cluster", "init token join network address uninstall auth secrets gateway store"),
     ("Set up minictl", "config kubeconfig completion version"),
 ];
 

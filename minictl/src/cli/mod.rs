@@ -20,8 +20,8 @@ use crate::args::DryRun;
 use crate::commands::{
     address, api_resources, apply, attach, auth, autoscale, backup, check, completion, config, cordon, cp, create,
     debug, delete, demo, describe, down, drain, edit, events, evict, exec, explain, expose, fit, gateway, get, image,
-    init, join, kubeconfig, label, logs, node, patch, port_forward, replace, resize, rollout, run as run_pod, scale,
-    secrets, store, taint, timeline, token, top, uninstall, up, version, volume, wait, wake, why,
+    init, join, kubeconfig, label, logs, network, node, patch, port_forward, replace, resize, rollout, run as run_pod,
+    scale, secrets, store, taint, timeline, token, top, uninstall, up, version, volume, wait, wake, why,
 };
 use crate::connection::{self, ConnectionArgs};
 use crate::console;
@@ -128,6 +128,9 @@ enum Command {
     /// Take nodes out of scheduling and evict their pods as the disruption budgets allow it; wait until they are gone.
     /// Their volume claims move too. Other pods are created again only by a controller. Pods of DaemonSets stay.
     Drain(drain::DrainArgs),
+    /// Encrypt the network between the nodes, and show how the nodes reach each other.
+    #[command(subcommand)]
+    Network(network::NetworkCommand),
     /// Name addresses that move between the nodes, for LoadBalancers, the gateway and the API.
     #[command(subcommand)]
     Address(address::AddressCommand),
@@ -286,6 +289,7 @@ async fn run(cli: Cli, called: Option<&OsString>) -> Result<(), CliError> {
         Command::Taint(options) => taint::run(&connect()?, options).await,
         Command::Evict(options) => evict::run(&connect()?, options).await,
         Command::Drain(options) => drain::run(&connect()?, options).await,
+        Command::Network(command) => network::run(&connect()?, command).await,
         Command::Address(command) => address::run(&connect()?, command).await,
         Command::Volume(command) => volume::run(&connect()?, command).await,
         Command::Auth(command) => auth::run(&connect()?, command).await,

@@ -3,7 +3,7 @@
 use minipod_client::Query;
 use minipod_proto::Resource;
 use minipod_proto::sidecars::Sidecar;
-use minipod_proto::v1::{Pod, object};
+use minipod_proto::v1::{Node, Object, Pod, object};
 
 use super::events;
 use crate::connection::Connection;
@@ -11,6 +11,7 @@ use crate::console::{print, print_stderr};
 use crate::error::CliError;
 use crate::targets::{self, TargetArgs};
 use crate::view::describe;
+use crate::view::network::Survey;
 use crate::{resources, sleepers};
 
 /// Prints a page for each object.
@@ -32,6 +33,9 @@ pub async fn run(connection: &Connection, options: &TargetArgs) -> Result<(), Cl
     if objects.is_empty() {
         print_stderr!("nothing found");
     }
+    let nodes: Vec<&Node> = objects.iter().filter_map(Object::as_node).collect();
+    let all_nodes = super::network::nodes_around(&connection.client, &nodes).await;
+    let survey = Survey::new(&all_nodes);
     let now = minipod_clock::now().into();
     for (index, object) in objects.iter().enumerate() {
         let gap = if index == 0 { "" } else { "\n\n" };
@@ -40,7 +44,7 @@ pub async fn run(connection: &Connection, options: &TargetArgs) -> Result<(), Cl
             Some(object::Kind::Pod(pod)) => describe::pod(pod, &events, now),
             Some(object::Kind::Node(node)) => {
                 let query = Query::all().with_fields(format!("spec.nodeName={}", node.name()));
-                describe::node(node, &readable_pods(connection, &query).await?, &events, now)
+                describe::node(node, &survey, &readable_pods(connection, &query).await?, &events, now)
             }
             Some(object::Kind::PodDisruptionBudget(budget)) => describe::budget(budget, &events, now),
             Some(object::Kind::PersistentVolumeClaim(claim)) => {

@@ -38,6 +38,7 @@ pub mod join;
 pub mod kubeconfig;
 pub mod label;
 pub mod logs;
+pub mod network;
 pub mod node;
 pub mod patch;
 pub mod port_forward;

@@ -14,6 +14,7 @@ use crate::connection::Connection;
 use crate::console::{print, print_note, print_stderr};
 use crate::error::CliError;
 use crate::sleepers::{self, Sleeper};
+use crate::view::network::{self, Survey, Weight};
 use crate::view::{claim_data, explanation, outlook, refusals, sidecar, text, why, why_held, why_workload};
 use crate::{fields, objects, targets};
 
@@ -92,7 +93,8 @@ async fn explain_workload(connection: &Connection, word: &str) -> Result<(), Cli
         if node.is_ready() {
             print_lines(&[format!("node {name} is ready")])?;
         }
-        return print(&why::node_problems(name, Some(node), minipod_clock::now().into()));
+        print(&why::node_problems(name, Some(node), minipod_clock::now().into()))?;
+        return print(&unusual_paths(connection, node, Weight::Note).await);
     }
     if let Some(claim) = object.as_claim() {
         let mut lines = super::why_claims::of_claim(connection, claim).await;
@@ -159,6 +161,14 @@ async fn cut_off_nodes(connection: &Connection, pods: &[Pod]) -> Vec<String> {
     lines
 }
 
+/// A line for each remark on the paths of a node that has at least the weight `least`.
+async fn unusual_paths(connection: &Connection, node: &Node, least: Weight) -> String {
+    let all = super::network::nodes_around(&connection.client, &[node]).await;
+    let mut remarks = Survey::new(&all).remarks_on(node);
+    remarks.retain(|remark| remark.weight <= least);
+    network::shortened(remarks).iter().map(|remark| format!("{}\n", text::line(&remark.text))).collect()
+}
+
 /// Describes the problems of a pod's node, and what follows from them for the pod.
 async fn node_problems(connection: &Connection, pod: &Pod, name: &str) -> Result<String, CliError> {
     let node = match connection.client.get::<Node>("", name).await {
@@ -183,5 +193,6 @@ async fn node_problems(connection: &Connection, pod: &Pod, name: &str) -> Result
         // who may not list them still gets the rest of the answer.
         all = connection.client.list::<Node>(&Query::all()).await.map(|list| list.items).unwrap_or_default();
     }
-    Ok(problems + &outlook::outlook(pod, &node, &all, now))
+    let paths = unusual_paths(connection, &node, Weight::Fault).await;
+    Ok(problems + &paths + &outlook::outlook(pod, &node, &all, now))
 }

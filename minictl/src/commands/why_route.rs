@@ -15,6 +15,7 @@ use crate::connection::Connection;
 use crate::console::print;
 use crate::error::CliError;
 use crate::local::SitePorts;
+use crate::view::network::{self, Survey, Weight};
 use crate::{sites, view};
 
 /// Time limit for the resolver of this machine.
@@ -65,6 +66,7 @@ pub async fn url(connection: &Connection, url: &str) -> Result<(), CliError> {
     let url = format!("{}://{}{port}{path}", if destination.is_https { "https" } else { "http" }, destination.host);
     let RouteExplanation { mut steps, addresses } =
         ask(connection, ExplainRouteRequest { url, ..ExplainRouteRequest::default() }).await?;
+    let nodes = connection.client.list::<Node>(&Query::all()).await.ok().map(|list| list.items);
     let first = match SitePorts::of_cluster(&connection.client.servers()) {
         _ if !addresses.is_empty() && sites::is_localhost(&destination.host) => wrong(format!(
             "{} means this machine, which leads only to shared Gateways: minictl gateway set shared-gateways=NAMESPACE/NAME",
@@ -73,11 +75,12 @@ pub async fn url(connection: &Connection, url: &str) -> Result<(), CliError> {
         _ if !addresses.is_empty() => gateway_step(&destination.host, &resolve(&destination.host).await, &addresses),
         ports if sites::is_localhost(&destination.host) => localhost_step(&destination, ports),
         _ => {
-            let (found, nodes) = tokio::join!(resolve(&destination.host), node_addresses(connection));
-            name_step(&destination, &found, nodes.as_ref())
+            let (found, own) = tokio::join!(resolve(&destination.host), node_addresses(connection, nodes.as_deref()));
+            name_step(&destination, &found, own.as_ref())
         }
     };
     steps.insert(0, first);
+    steps.extend(network_steps(&nodes.unwrap_or_default()));
     print(&view::gateway::steps(&steps))
 }
 
@@ -96,12 +99,19 @@ async fn resolve(host: &str) -> BTreeSet<IpAddr> {
 }
 
 /// The addresses of all nodes, and the gateway's moving addresses; `None` if the user may not list the nodes.
-async fn node_addresses(connection: &Connection) -> Option<BTreeSet<IpAddr>> {
-    let nodes = connection.client.list::<Node>(&Query::all()).await.ok()?.items;
-    let own = nodes.iter().flat_map(|node| &node.status().addresses).filter_map(|it| it.address.parse().ok());
+async fn node_addresses(connection: &Connection, nodes: Option<&[Node]>) -> Option<BTreeSet<IpAddr>> {
+    let own = nodes?.iter().flat_map(|node| &node.status().addresses).filter_map(|it| it.address.parse().ok());
     let pool = super::address::read_pool(&connection.client).await.unwrap_or_default();
     let moving = pool.classes.into_iter().chain(pool.gateway);
     Some(own.chain(moving.map(IpAddr::V4)).collect())
+}
+
+/// A step for each fault of the network between the nodes. These are warnings, because a request may take another path.
+fn network_steps(nodes: &[Node]) -> Vec<Step> {
+    let mut faults = Survey::new(nodes).remarks();
+    faults.retain(|remark| remark.weight == Weight::Fault);
+    let faults = network::shortened(faults).into_iter();
+    faults.map(|fault| Step { name: "network".to_owned(), ..warning(fault.text) }).collect()
 }
 
 fn passes(text: String) -> Step {
@@ -175,6 +185,13 @@ mod tests {
             if step.is_warning { "note: " } else { "" },
             step.text
         )
+    }
+
+    #[test]
+    fn only_a_broken_path_is_a_step() {
+        let steps = network_steps(&network::fixture::nodes("a On !b c@hub; b On; c On; hub On"));
+        let steps: Vec<String> = steps.iter().map(shown).collect();
+        assert!(steps.len() == 1 && steps[0].starts_with("note: node a has no working path to node b"), "{steps:?}");
     }
 
     #[test]

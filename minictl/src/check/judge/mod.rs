@@ -7,6 +7,7 @@ mod ingresses;
 mod init_order;
 mod kernel;
 mod ledgers;
+mod network;
 mod placement;
 mod protection;
 mod services;
@@ -45,6 +46,7 @@ pub fn judge(facts: &Facts) -> Judgement {
     let pods: ByUid<'_> = facts.store.pods.iter().map(|pod| (pod.uid(), pod)).collect();
     copies::judge(facts, &mut out);
     settings::judge(&facts.store, &mut out);
+    network::judge(&facts.store, &mut out);
     ledgers::judge(&facts.store, &mut out.findings);
     services::judge(facts, &mut out);
     convergence::judge(&facts.store, &mut out.findings);

@@ -17,6 +17,7 @@ use minipod_proto::v1::{
     PersistentVolumeClaim, Pod, PodCondition, PodDisruptionBudget, ResourceRequirements, Time, measured_claims, object,
 };
 
+use super::network::{self, Survey};
 use super::pod_status::summary;
 use super::table::Table;
 use super::{age, columns, helpers, text};
@@ -296,8 +297,8 @@ fn resources_line(resources: &Resources) -> String {
     if words.is_empty() { "<none>".to_owned() } else { words.join(", ") }
 }
 
-/// Describes a node with its pods and its events.
-pub fn node(node: &Node, pods: &[Pod], events: &[Event], now: Time) -> String {
+/// Describes a node with its pods and its events. `survey` has the other ends of its paths.
+pub fn node(node: &Node, survey: &Survey<'_>, pods: &[Pod], events: &[Event], now: Time) -> String {
     let mut page = Page::begin(node.meta(), now);
     page.field("Status", &columns::node_status(node));
     page.field("Unschedulable", &node.spec().unschedulable.to_string());
@@ -316,6 +317,8 @@ pub fn node(node: &Node, pods: &[Pod], events: &[Event], now: Time) -> String {
         page.field("Kernel", &format!("{} {}", info.kernel_version, info.architecture));
         page.field("Agent", &info.kubelet_version);
     }
+    page.field_if_set("Network", &network::status::summary(node).unwrap_or_default());
+    page.list("Paths", &network::shortened(survey.remarks_on(node)), |page, remark| page.line(&remark.text));
     page.conditions(&node.status().conditions, node_condition, now);
     node_resources(&mut page, node, pods);
     node_pods(&mut page, pods, now);
@@ -455,7 +458,7 @@ mod tests {
             }
             let found = match &objects[0].kind {
                 Some(object::Kind::Pod(one)) => pod(one, &events, now),
-                Some(object::Kind::Node(one)) => node(one, &pods, &events, now),
+                Some(object::Kind::Node(one)) => node(one, &Survey::default(), &pods, &events, now),
                 Some(object::Kind::PodDisruptionBudget(one)) => budget(one, &events, now),
                 Some(object::Kind::PersistentVolumeClaim(one)) => claim(one, None, &pods, &events, now),
                 _ => other(&objects[0], &events, now),

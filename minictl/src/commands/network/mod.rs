@@ -1,0 +1,99 @@
+//! `network`: turns the encryption between the nodes on and off, and shows the paths between them.
+//!
+//! ```text
+//! steps      decides the next step from one stage to another; pure
+//! walk       performs these steps
+//! own_node   tells `join` about the paths of the new node
+//! ```
+
+mod own_node;
+mod steps;
+mod walk;
+
+use std::time::Duration;
+
+use clap::{Args, Subcommand};
+use minipod_client::{Client, ClientError, Query};
+use minipod_proto::v1::{EncryptionStage, Node};
+
+pub use self::own_node::report_paths;
+use self::steps::Wish;
+pub use self::walk::{EncryptOutcome, turn_on};
+use crate::args::duration_or_unlimited;
+use crate::connection::Connection;
+use crate::console::{print, print_note, print_warning};
+use crate::error::CliError;
+use crate::view::network::{self, Remark, Weight};
+
+#[derive(Debug, Subcommand)]
+pub enum NetworkCommand {
+    /// Encrypt all packets of pods between the nodes, with WireGuard. Connections stay open.
+    ///
+    /// First checks that every node can encrypt and reaches every other node. If not, the network stays plain. After an
+    /// interruption, run `encrypt` or `decrypt` again.
+    Encrypt(ChangeArgs),
+    /// Send plain packets between the nodes again. Connections stay open.
+    Decrypt {
+        #[command(flatten)]
+        change: ChangeArgs,
+        /// Go on although some nodes need the encrypted network: those behind NAT, with a relay, or with IPv6 only.
+        #[arg(long)]
+        force: bool,
+    },
+    /// Show whether the network is encrypted, and how the nodes reach each other.
+    Status,
+}
+
+#[derive(Debug, Args)]
+pub struct ChangeArgs {
+    /// Go on without the nodes that are out of contact. Their pods are cut off until their agents return.
+    #[arg(long)]
+    ignore_absent_nodes: bool,
+    /// How long to wait for the nodes at each stage; 0: without a limit [default: 40s].
+    #[arg(long, value_name = "DURATION", value_parser = duration_or_unlimited)]
+    timeout: Option<Duration>,
+}
+
+/// Runs a subcommand of `network`.
+pub async fn run(connection: &Connection, command: &NetworkCommand) -> Result<(), CliError> {
+    let client = &connection.client;
+    let (goal, change, is_forced) = match command {
+        NetworkCommand::Encrypt(change) => (EncryptionStage::On, change, false),
+        NetworkCommand::Decrypt { change, force } => (EncryptionStage::Off, change, *force),
+        NetworkCommand::Status => return status(client).await,
+    };
+    let wish = Wish { goal, ignores_absent_nodes: change.ignore_absent_nodes, is_forced };
+    walk::change(client, wish, change.timeout.unwrap_or(walk::PATIENCE)).await
+}
+
+async fn status(client: &Client) -> Result<(), CliError> {
+    let stage = match client.encryption_stage().await {
+        Err(ClientError::Unsupported { .. }) => {
+            print_note!("the API server is too old for encryption");
+            EncryptionStage::Off
+        }
+        Err(ClientError::Denied { .. }) => EncryptionStage::Unspecified,
+        stage => stage?,
+    };
+    print(&network::status::page(stage, &client.list::<Node>(&Query::all()).await?.items))
+}
+
+/// All nodes of the cluster, if one of `nodes` has remarks that depend on the others. Empty if none has, or if the
+/// user may not list the nodes.
+pub async fn nodes_around(client: &Client, nodes: &[&Node]) -> Vec<Node> {
+    if nodes.iter().all(|node| network::Survey::default().remarks_on(node).is_empty()) {
+        return Vec::new();
+    }
+    client.list::<Node>(&Query::all()).await.map(|list| list.items).unwrap_or_default()
+}
+
+/// Prints remarks on standard error.
+fn print_remarks(remarks: Vec<Remark>) {
+    for Remark { weight, text, .. } in network::shortened(remarks) {
+        if weight == Weight::Note {
+            print_note!("{text}");
+        } else {
+            print_warning!("{text}");
+        }
+    }
+}

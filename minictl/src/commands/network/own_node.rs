@@ -1,0 +1,57 @@
+//! Tells the user of `join` how the new node reaches the others. A node's login may read only its own Node.
+
+use std::time::Duration;
+
+use minipod_client::Client;
+use minipod_proto::encryption::NETWORK_UNAVAILABLE;
+use minipod_proto::v1::node_path::State;
+use minipod_proto::v1::{EncryptionStage, Node};
+use tokio::time::{Instant, sleep};
+
+use crate::console::ProgressLine;
+use crate::error::CliError;
+use crate::view::network::{Survey, needs_encryption};
+
+/// The time for the probes of a new node, with the search for a relay.
+const PATIENCE: Duration = Duration::from_secs(30);
+const PAUSE: Duration = Duration::from_millis(250);
+
+/// Waits until the node's paths work, and prints those that are unusual. A broken path is only a warning, because the
+/// machine at its other end may be off.
+pub async fn report_paths(client: &Client, name: &str) -> Result<(), CliError> {
+    let deadline = Instant::now() + PATIENCE;
+    let mut progress = ProgressLine::default();
+    loop {
+        let node = client.get::<Node>("", name).await.inspect_err(|_| progress.clear())?;
+        if !is_probing(&node) || Instant::now() >= deadline {
+            progress.clear();
+            super::print_remarks(Survey::default().remarks_on(&node));
+            return Ok(());
+        }
+        progress.show("probing the paths to the other nodes");
+        sleep(PAUSE).await;
+    }
+}
+
+/// Whether the node may still find a path that it lacks.
+fn is_probing(node: &Node) -> bool {
+    if node.encryption_stage() == EncryptionStage::Off {
+        return needs_encryption(node);
+    }
+    let mut paths = node.network().into_iter().flat_map(|network| &network.paths);
+    paths.any(|path| path.state() != State::Works)
+        || node.condition(NETWORK_UNAVAILABLE).is_some_and(|condition| condition.status == "Unknown")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::view::network::fixture::nodes;
+
+    #[test]
+    fn join_waits_only_for_a_path_that_is_missing() {
+        let waits = |notation| nodes(notation).iter().map(is_probing).collect::<Vec<_>>();
+        assert_eq!(waits("a old; a Off cut-off; a Off nat; a On; a On b@hub c<1200"), [false; 5]);
+        assert_eq!(waits("a Off nat cut-off; a On ?b; a On !b"), [true; 3]);
+    }
+}

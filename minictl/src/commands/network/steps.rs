@@ -1,0 +1,260 @@
+//! Decides the next step on the way from the cluster's stage of encryption to another stage. The decision depends only
+//! on the present state, so a second run continues where the first has ended.
+
+use minipod_proto::Resource;
+use minipod_proto::v1::EncryptionStage::{Off, On, Prepared, Unspecified};
+use minipod_proto::v1::node_path::State;
+use minipod_proto::v1::{EncryptionStage, Node};
+
+use crate::view::network::{self, Remark, Survey, listed};
+
+/// The user's command.
+#[derive(Debug, Clone, Copy)]
+pub struct Wish {
+    /// `On` or `Off`.
+    pub goal: EncryptionStage,
+    pub ignores_absent_nodes: bool,
+    /// Whether the way to `Off` may cut nodes off.
+    pub is_forced: bool,
+}
+
+#[derive(Debug, PartialEq, Eq)]
+pub enum Step {
+    /// The cluster and all present nodes are at the goal.
+    Done,
+    Set(EncryptionStage),
+    /// Ask again soon.
+    Wait(Obstacle),
+    /// Go back to `Off`, and fail.
+    Retreat(Obstacle),
+    /// Stay in the present stage, and fail.
+    Fail(Obstacle),
+}
+
+/// The reason why the cluster cannot leave its stage yet.
+#[derive(Debug, PartialEq, Eq)]
+pub struct Obstacle {
+    pub kind: ObstacleKind,
+    /// Sentences that name the nodes, with the remedy.
+    pub lines: Vec<String>,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum ObstacleKind {
+    /// The nodes may only need more time.
+    Slow,
+    /// A node has no WireGuard device.
+    NoWireGuard,
+    /// Another reason for which waiting does not help.
+    Lasting,
+}
+
+/// `is_late`: the time to wait in this stage is over.
+pub fn next_step(wish: Wish, stage: EncryptionStage, nodes: &[Node], is_late: bool) -> Step {
+    let Some(obstacle) = obstacle(wish, stage, nodes) else {
+        let next = stage.next_towards(wish.goal);
+        return next.map_or(Step::Done, |next| Step::Set(if nodes.is_empty() { wish.goal } else { next }));
+    };
+    if obstacle.kind == ObstacleKind::Slow && !is_late { Step::Wait(obstacle) } else { give_up(wish, stage, obstacle) }
+}
+
+/// The step for an obstacle that stays. Nodes that send encrypted packets never return to plain ones unasked.
+pub fn give_up(wish: Wish, stage: EncryptionStage, obstacle: Obstacle) -> Step {
+    if (wish.goal, stage) == (On, Prepared) { Step::Retreat(obstacle) } else { Step::Fail(obstacle) }
+}
+
+fn obstacle(wish: Wish, stage: EncryptionStage, nodes: &[Node]) -> Option<Obstacle> {
+    let survey = Survey::new(nodes);
+    of_kind(ObstacleKind::Lasting, refusals(wish, stage, nodes, &survey))
+        .or_else(|| if wish.goal == On { upwards(stage, &survey) } else { downwards(stage, &survey) })
+}
+
+fn of_kind(kind: ObstacleKind, lines: Vec<String>) -> Option<Obstacle> {
+    (!lines.is_empty()).then_some(Obstacle { kind, lines })
+}
+
+fn texts(remarks: Vec<Remark>) -> Vec<String> {
+    network::shortened(remarks).into_iter().map(|remark| remark.text).collect()
+}
+
+/// The reasons not to take the next step, however long the command waits.
+fn refusals(wish: Wish, stage: EncryptionStage, nodes: &[Node], survey: &Survey<'_>) -> Vec<String> {
+    if stage == Unspecified {
+        return vec!["this minictl does not know the cluster's stage of encryption: upgrade it".to_owned()];
+    }
+    let Some(next) = stage.next_towards(wish.goal) else { return Vec::new() };
+    let mut lines = Vec::new();
+    let absent = names(nodes, network::is_absent);
+    if !absent.is_empty() && !wish.ignores_absent_nodes && next != Off {
+        lines.push(format!(
+            "the cluster has no contact with {}: start the agent there, or add --ignore-absent-nodes",
+            listed(&absent)
+        ));
+    }
+    let old = survey.names(|node| node.network().is_none());
+    if wish.goal == On && !old.is_empty() {
+        lines.push(network::old_agents(&old));
+    }
+    if wish.goal == Off && stage.sends_encrypted() && !wish.is_forced {
+        lines.extend(losses(nodes, survey));
+    }
+    lines
+}
+
+fn names(nodes: &[Node], test: fn(&Node) -> bool) -> Vec<&str> {
+    nodes.iter().filter(|node| test(node)).map(Resource::name).collect()
+}
+
+/// The nodes that a plain network would cut off. An absent node counts too, because it returns with its address.
+fn losses(nodes: &[Node], survey: &Survey<'_>) -> Vec<String> {
+    let mut lines = Vec::new();
+    let (behind_nat, ipv6) = (names(nodes, network::is_behind_nat), names(nodes, network::has_ipv6_address));
+    for (lost, reason) in [(behind_nat, "behind NAT"), (ipv6, "at an IPv6 address")] {
+        if !lost.is_empty() && nodes.len() > 1 {
+            lines.push(format!("a plain network cannot reach {} {reason}", listed(&lost)));
+        }
+    }
+    lines.extend(texts(survey.relayed_paths()));
+    if !lines.is_empty() {
+        lines.push("the pods of these nodes would be cut off: remove the nodes first, or add --force".to_owned());
+    }
+    lines
+}
+
+fn upwards(stage: EncryptionStage, survey: &Survey<'_>) -> Option<Obstacle> {
+    if stage == Off {
+        return None;
+    }
+    let problems = texts(survey.problems());
+    // The other nodes get their time first, so that one run names all nodes with a problem.
+    let behind = survey.names(|node| node.encryption_stage() < stage && network::problem(node).is_none());
+    if !behind.is_empty() {
+        return of_kind(ObstacleKind::Slow, [vec![not_reached(stage, &behind)], problems].concat());
+    }
+    if !problems.is_empty() {
+        let kind =
+            if survey.names(lacks_device).is_empty() { ObstacleKind::Lasting } else { ObstacleKind::NoWireGuard };
+        return of_kind(kind, problems);
+    }
+    if stage != Prepared {
+        return None;
+    }
+    let mut lines = texts(survey.failing_paths());
+    let unsure = survey.names(hides_failing_paths);
+    if lines.is_empty() && !unsure.is_empty() {
+        lines.push(format!(
+            "the paths to absent nodes fill the report of {}: remove the nodes that are gone for good",
+            listed(&unsure)
+        ));
+    }
+    of_kind(ObstacleKind::Slow, lines)
+}
+
+/// A node below the stage holds nothing up, because `decrypt` is the remedy for a node that cannot encrypt.
+fn downwards(stage: EncryptionStage, survey: &Survey<'_>) -> Option<Obstacle> {
+    // At the end the problems must be gone too, or the next `encrypt` would take them for new ones.
+    let behind =
+        survey.names(|node| node.encryption_stage() > stage || (stage == Off && network::problem(node).is_some()));
+    if behind.is_empty() {
+        return None;
+    }
+    of_kind(ObstacleKind::Slow, [vec![not_reached(stage, &behind)], texts(survey.problems())].concat())
+}
+
+fn not_reached(stage: EncryptionStage, names: &[&str]) -> String {
+    format!("the stage {} is not reached on {}: the agent's log there says why", stage.name(), listed(names))
+}
+
+fn lacks_device(node: &Node) -> bool {
+    node.network().is_some_and(|network| !network.problem.is_empty() && network.implementation.is_empty())
+}
+
+/// A report has the failing paths first. So more of them may be cut off if its last path fails.
+fn hides_failing_paths(node: &Node) -> bool {
+    let cut_off = node.network().filter(|network| network.more_paths > 0);
+    cut_off.and_then(|network| network.paths.last()).is_some_and(|last| last.state() != State::Works)
+}
+
+#[cfg(test)]
+mod tests {
+    use minipod_proto::v1::EncryptionStage::Sending;
+
+    use super::*;
+    use crate::view::network::fixture::nodes;
+
+    fn shown(step: Step) -> String {
+        let (word, obstacle) = match step {
+            Step::Done => return "done".to_owned(),
+            Step::Set(stage) => return format!("set {}", stage.name()),
+            Step::Wait(obstacle) => ("wait", obstacle),
+            Step::Retreat(obstacle) => ("retreat", obstacle),
+            Step::Fail(obstacle) => ("fail", obstacle),
+        };
+        format!("{word} {:?}: {}", obstacle.kind, obstacle.lines.join("; "))
+    }
+
+    /// Each row has the options, the cluster's stage, its nodes, and the beginning of the step.
+    fn check(goal: EncryptionStage, rows: &[(&str, EncryptionStage, &str, &str)]) {
+        for &(options, stage, cluster, want) in rows {
+            let wish = Wish { goal, ignores_absent_nodes: options == "ignore", is_forced: options == "force" };
+            let step = shown(next_step(wish, stage, &nodes(cluster), options == "late"));
+            assert!(step.starts_with(want), "{options} {stage:?} {cluster}: {step}");
+        }
+    }
+
+    #[test]
+    fn the_steps_of_encrypt() {
+        let rows = [
+            ("", Off, "", "set On"),
+            ("", Off, "a Off; b Off nat", "set Prepared"),
+            ("", Off, "a Off; b old", "fail Lasting: the agent of node b is too old"),
+            ("", Off, "a Off; b Off absent", "fail Lasting: the cluster has no contact with node b"),
+            ("ignore", Off, "a Off; b Off absent", "set Prepared"),
+            ("", Prepared, "a Prepared; b Off", "wait Slow: the stage Prepared is not reached on node b"),
+            ("late", Prepared, "a Prepared; b Off", "retreat Slow: the stage Prepared is not reached on node b"),
+            ("", Prepared, "a Off no-wireguard; b Off", "wait Slow: the stage Prepared is not reached on node b"),
+            ("", Prepared, "a Off no-wireguard; b Prepared !a", "retreat NoWireGuard: node a cannot encrypt: install"),
+            ("", Prepared, "a Prepared; b old", "retreat Lasting: the agent of node b is too old"),
+            ("", Prepared, "a Prepared ?b; b Prepared", "wait Slow: node a has not finished probing node b"),
+            ("", Prepared, "a Prepared; b Prepared !a", "wait Slow: node a has no working path to node b"),
+            ("late", Prepared, "a Prepared; b Prepared !a", "retreat Slow: node a has no working path to node b"),
+            ("", Prepared, "a Prepared b@c more=1; b Prepared a<1200; c Prepared", "set Sending"),
+            ("", Prepared, "a Prepared; b Sending", "set Sending"),
+            ("", Prepared, "a Prepared !b; b Off absent", "retreat Lasting: the cluster has no contact with node b"),
+            ("ignore", Prepared, "a Prepared !b; b Off absent", "set Sending"),
+            ("ignore", Prepared, "a Prepared !b more=1; b Off absent", "wait Slow: the paths to absent nodes fill"),
+            ("", Sending, "a Sending; b Prepared", "wait Slow: the stage Sending is not reached on node b"),
+            ("late", Sending, "a Sending; b Prepared", "fail Slow: the stage Sending is not reached on node b"),
+            ("", Sending, "a Sending; b Prepared no-wireguard", "fail Lasting: node b cannot encrypt"),
+            ("", Sending, "a Sending !b; b On", "set On"),
+            ("", On, "a On; b Sending", "wait Slow: the stage On is not reached on node b"),
+            ("", On, "a On; b Off no-wireguard", "fail NoWireGuard: node b cannot encrypt"),
+            ("", On, "a On !b; b Off absent", "done"),
+            ("", On, "", "done"),
+            ("", Unspecified, "", "fail Lasting: this minictl does not know"),
+        ];
+        check(On, &rows);
+    }
+
+    #[test]
+    fn the_steps_of_decrypt() {
+        let rows = [
+            ("", On, "", "set Off"),
+            ("", On, "a On nat ipv6", "set Sending"),
+            ("", On, "a On !b; b Off no-wireguard unready; c old", "set Sending"),
+            ("", On, "a On; b On nat", "fail Lasting: a plain network cannot reach node b behind NAT; the pods"),
+            ("ignore", On, "a On; b On ipv6 absent", "fail Lasting: a plain network cannot reach node b at an IPv6"),
+            ("", Sending, "a On b@c; b On; c On", "fail Lasting: node a reaches node b only through the relay c"),
+            ("force", On, "a On b@c; b On nat; c On", "set Sending"),
+            ("force", On, "a On; b On absent", "fail Lasting: the cluster has no contact with node b"),
+            ("", Sending, "a Sending; b On", "wait Slow: the stage Sending is not reached on node b"),
+            ("", Sending, "a Sending; b Prepared", "set Prepared"),
+            ("late", Prepared, "a Prepared; b Sending", "fail Slow: the stage Prepared is not reached on node b"),
+            ("", Prepared, "a Prepared nat; b Off no-wireguard; c Prepared absent", "set Off"),
+            ("", Off, "a Off; b Prepared", "wait Slow: the stage Off is not reached on node b"),
+            ("", Off, "a Off no-wireguard", "wait Slow: the stage Off is not reached on node a"),
+            ("", Off, "a Off nat; b old; c On absent", "done"),
+        ];
+        check(Off, &rows);
+    }
+}

@@ -1,0 +1,207 @@
+//! Turns the nodes' reports on the network between them into sentences with the likely cause and the remedy.
+//!
+//! ```text
+//! paths    the paths between pairs of nodes that are not direct, or do not work
+//! status   the page of `network status`, and the line of `describe node`
+//! ```
+
+#[cfg(test)]
+pub mod fixture;
+mod paths;
+pub mod status;
+#[cfg(test)]
+mod tests;
+
+use std::collections::BTreeMap;
+use std::net::Ipv6Addr;
+
+use minipod_proto::encryption::NETWORK_UNAVAILABLE;
+use minipod_proto::v1::{EncryptionStage, Node};
+use minipod_proto::{Resource, node_loss};
+
+/// Maximum number of nodes that a list in a sentence names.
+const MAX_NAMES: usize = 4;
+/// Maximum number of sentences in one output.
+const MAX_LINES: usize = 10;
+
+/// How much a [`Remark`] matters, the worst first.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Weight {
+    /// Some pods do not reach each other.
+    Fault,
+    /// The user should change something.
+    Risk,
+    /// The network works as well as it can.
+    Note,
+}
+
+/// A sentence about the network. It has text from nodes, which may have control characters.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Remark {
+    pub weight: Weight,
+    /// Stays the same while the cause lasts, also if the text names other nodes by then.
+    pub id: String,
+    pub text: String,
+}
+
+impl Remark {
+    fn new(weight: Weight, text: String) -> Remark {
+        Remark { weight, id: text.clone(), text }
+    }
+}
+
+/// The reports of a cluster's nodes. The default knows no node, as for a login that may not list the nodes.
+#[derive(Debug, Default)]
+pub struct Survey<'a> {
+    /// The nodes that are in contact. The last report of any other node is no evidence, and nor is a path to it.
+    present: BTreeMap<&'a str, &'a Node>,
+    /// The number of all nodes.
+    count: usize,
+}
+
+impl<'a> Survey<'a> {
+    /// `nodes` are all nodes of the cluster.
+    pub fn new(nodes: impl IntoIterator<Item = &'a Node>) -> Survey<'a> {
+        let mut survey = Survey::default();
+        for node in nodes {
+            survey.count += 1;
+            if !is_absent(node) {
+                survey.present.insert(node.name(), node);
+            }
+        }
+        survey
+    }
+
+    /// The names of the present nodes that pass a test.
+    pub fn names(&self, test: impl Fn(&Node) -> bool) -> Vec<&'a str> {
+        self.present.iter().filter(|(_, node)| test(node)).map(|(name, _)| *name).collect()
+    }
+
+    /// Everything that is unusual in the cluster, the worst first.
+    pub fn remarks(&self) -> Vec<Remark> {
+        let mut remarks = self.problems();
+        remarks.extend(self.stage());
+        remarks.extend(self.needs_of_encryption(&self.names(needs_encryption)));
+        remarks.extend(self.unusual_paths());
+        remarks.sort_by_key(|remark| remark.weight);
+        remarks
+    }
+
+    /// Everything that is unusual for one node, the worst first.
+    pub fn remarks_on(&self, node: &Node) -> Vec<Remark> {
+        if is_absent(node) {
+            return Vec::new();
+        }
+        let mut remarks = Survey::new([node]).problems();
+        if needs_encryption(node) {
+            remarks.extend(self.needs_of_encryption(&[node.name()]));
+        }
+        remarks.extend(self.paths_of(node));
+        remarks.sort_by_key(|remark| remark.weight);
+        remarks
+    }
+
+    /// The nodes that cannot reach the cluster's stage. Nodes with the same problem share a sentence.
+    pub fn problems(&self) -> Vec<Remark> {
+        let mut groups: BTreeMap<(Weight, &str), Vec<&str>> = BTreeMap::new();
+        for (name, node) in &self.present {
+            if let Some(problem) = problem(node) {
+                // A node stays ready as long as the cluster sends plain packets.
+                let weight = if node.is_ready() { Weight::Risk } else { Weight::Fault };
+                groups.entry((weight, problem)).or_default().push(name);
+            }
+        }
+        let mut remarks = Vec::new();
+        for ((weight, problem), names) in groups {
+            let text = format!("{} cannot encrypt: {problem}", listed(&names));
+            remarks.push(Remark { weight, id: problem.to_owned(), text });
+        }
+        remarks
+    }
+
+    /// Judges the cluster's stage by the nodes that follow it. So it needs no right besides that to read nodes.
+    fn stage(&self) -> Option<Remark> {
+        let in_stage = |stage| self.names(|node| problem(node).is_none() && node.encryption_stage() == stage);
+        let between = [in_stage(EncryptionStage::Prepared), in_stage(EncryptionStage::Sending)].concat();
+        if !between.is_empty() {
+            let text = format!(
+                "the change of the encryption is not finished on {}: if no command works on it, run `minictl network \
+                 encrypt` or `minictl network decrypt`",
+                listed(&between)
+            );
+            return Some(Remark::new(Weight::Risk, text));
+        }
+        let plain = in_stage(EncryptionStage::Off);
+        let old = self.names(|node| node.network().is_none());
+        if in_stage(EncryptionStage::On).is_empty() {
+            let first = if old.is_empty() { "" } else { "upgrade all machines, and " };
+            let text = format!("packets between the nodes are not encrypted: {first}run `minictl network encrypt`");
+            return (self.count > 1 && !plain.is_empty()).then(|| Remark::new(Weight::Note, text));
+        }
+        (!old.is_empty()).then(|| Remark::new(Weight::Fault, old_agents(&old)))
+    }
+
+    /// `names` are nodes for which [`needs_encryption`] holds.
+    fn needs_of_encryption(&self, names: &[&str]) -> Option<Remark> {
+        let text = format!(
+            "a plain network probably cannot reach {}, because of NAT or an IPv6 address: run `minictl network encrypt`",
+            listed(names)
+        );
+        let is_alone = self.count > 0 && self.present.len() < 2;
+        (!names.is_empty() && !is_alone).then(|| Remark::new(Weight::Risk, text))
+    }
+}
+
+/// Whether a node is out of contact.
+pub fn is_absent(node: &Node) -> bool {
+    node_loss::is_marked_silent(node) || node_loss::unreachable(node).is_some()
+}
+
+/// Why a node cannot reach the cluster's stage.
+pub fn problem(node: &Node) -> Option<&str> {
+    node.network().map(|network| network.problem.as_str()).filter(|problem| !problem.is_empty())
+}
+
+/// Whether other nodes reach this node only while it keeps sending to them.
+pub fn is_behind_nat(node: &Node) -> bool {
+    node.network().is_some_and(|network| network.is_behind_nat)
+}
+
+/// Whether the node's own address is one of IPv6, to which a plain network has no route.
+pub fn has_ipv6_address(node: &Node) -> bool {
+    node.address("InternalIP").is_some_and(|address| address.parse::<Ipv6Addr>().is_ok())
+}
+
+/// Whether a plain node may be out of reach by its address, and has not proven the opposite. Nodes behind one NAT do
+/// reach each other.
+pub fn needs_encryption(node: &Node) -> bool {
+    let reaches_all = node.condition(NETWORK_UNAVAILABLE).is_some_and(|condition| condition.status == "False");
+    let is_plain = !node.encryption_stage().sends_encrypted() && problem(node).is_none();
+    is_plain && !reaches_all && (is_behind_nat(node) || has_ipv6_address(node))
+}
+
+/// The sentence for nodes whose agents cannot encrypt.
+pub fn old_agents(names: &[&str]) -> String {
+    format!("the agent of {} is too old to encrypt: upgrade minipod there", listed(names))
+}
+
+/// `node a`, `nodes a and b`, or `nodes a, b, c, d and 7 more`.
+pub fn listed(names: &[&str]) -> String {
+    match names {
+        [] => "no node".to_owned(),
+        [name] => format!("node {name}"),
+        [first @ .., last] if names.len() <= MAX_NAMES => format!("nodes {} and {last}", first.join(", ")),
+        _ => format!("nodes {} and {} more", names[..MAX_NAMES].join(", "), names.len() - MAX_NAMES),
+    }
+}
+
+/// The first remarks, and a last one that counts the others.
+pub fn shortened(mut remarks: Vec<Remark>) -> Vec<Remark> {
+    if let Some(first_hidden) = remarks.get(MAX_LINES) {
+        let text = format!("and {} more; `minictl check -o json` shows all", remarks.len() - MAX_LINES);
+        let rest = Remark::new(first_hidden.weight, text);
+        remarks.truncate(MAX_LINES);
+        remarks.push(rest);
+    }
+    remarks
+}

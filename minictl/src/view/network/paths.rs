@@ -1,0 +1,207 @@
+//! Describes the paths between nodes that are not direct, or do not work. One node is often the cause for many pairs,
+//! so its paths of one kind share a sentence.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::IpAddr;
+
+use minipod_proto::Resource;
+use minipod_proto::encryption::{RELAY_LABEL, is_relay};
+use minipod_proto::v1::node_path::State;
+use minipod_proto::v1::{EncryptionStage, Node, NodePath};
+
+use super::{MAX_NAMES, Remark, Survey, Weight, is_behind_nat, listed, problem};
+
+/// The way in which a path is unusual, the worst first.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Shape<'a> {
+    Broken,
+    Undecided,
+    /// With the name of the relay.
+    Relayed(&'a str),
+    /// With the size of the largest packet, in bytes.
+    Narrow(i32),
+}
+
+impl Shape<'_> {
+    fn of(path: &NodePath) -> Option<Shape<'_>> {
+        match path.state() {
+            State::Broken => Some(Shape::Broken),
+            State::Undecided => Some(Shape::Undecided),
+            State::Works if !path.relay.is_empty() => Some(Shape::Relayed(&path.relay)),
+            State::Works => (path.mtu > 0).then_some(Shape::Narrow(path.mtu)),
+        }
+    }
+}
+
+/// The likely reason why two nodes have no direct path.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum Cause {
+    /// One end at least could be reached, so a firewall is in the way.
+    ClosedPort,
+    BothBehindNat,
+    NoCommonIpVersion,
+    /// The node is behind NAT, and the other end is not known.
+    OwnNat,
+}
+
+impl Survey<'_> {
+    /// All paths that are not direct, do not work or are narrow.
+    pub(super) fn unusual_paths(&self) -> Vec<Remark> {
+        self.paths_with(|_| true)
+    }
+
+    /// The paths that are not known to work.
+    pub fn failing_paths(&self) -> Vec<Remark> {
+        self.paths_with(|shape| shape <= Shape::Undecided)
+    }
+
+    /// The paths through a relay.
+    pub fn relayed_paths(&self) -> Vec<Remark> {
+        self.paths_with(|shape| matches!(shape, Shape::Relayed(_)))
+    }
+
+    /// The unusual paths that one node reports.
+    pub(super) fn paths_of(&self, node: &Node) -> Vec<Remark> {
+        let mut remarks = self.sentences(node, self.shapes(node));
+        if let Some(network) = node.network().filter(|network| network.more_paths > 0) {
+            let text = format!("node {} has {} more unusual paths", node.name(), network.more_paths);
+            remarks.push(Remark::new(Weight::Note, text));
+        }
+        remarks
+    }
+
+    /// The other end and the shape of each path in a node's report that is evidence. A path of a node without a working
+    /// device is none, and the condition NetworkUnavailable explains broken paths of a plain network.
+    pub(super) fn shapes<'n>(&self, node: &'n Node) -> Vec<(&'n str, Shape<'n>)> {
+        let mut shapes = Vec::new();
+        for path in node.network().into_iter().flat_map(|network| &network.paths) {
+            let other = self.present.get(path.node.as_str());
+            let Some(shape) = Shape::of(path).filter(|_| other.is_some() || self.count == 0) else { continue };
+            if matches!(shape, Shape::Narrow(_)) || (has_device(node) && other.is_none_or(|other| has_device(other))) {
+                shapes.push((path.node.as_str(), shape));
+            }
+        }
+        shapes
+    }
+
+    /// Names each pair once, by the worse of its two reports, and under the end that has more such paths.
+    fn paths_with(&self, is_wanted: impl Fn(Shape<'_>) -> bool) -> Vec<Remark> {
+        let mut pairs: BTreeMap<[&str; 2], Shape<'_>> = BTreeMap::new();
+        for (&name, &node) in &self.present {
+            for (other, shape) in self.shapes(node) {
+                let worst = pairs.entry([name.min(other), name.max(other)]).or_insert(shape);
+                *worst = shape.min(*worst);
+            }
+        }
+        pairs.retain(|_, shape| is_wanted(*shape));
+        let mut counts: BTreeMap<(&str, Shape<'_>), usize> = BTreeMap::new();
+        for (&ends, &shape) in &pairs {
+            for end in ends {
+                *counts.entry((end, shape)).or_default() += 1;
+            }
+        }
+        let mut by_node: BTreeMap<&str, Vec<(&str, Shape<'_>)>> = BTreeMap::new();
+        for ([first, second], shape) in pairs {
+            let ranks = [first, second].map(|end| (counts[&(end, shape)], is_behind_nat(self.present[end])));
+            let (name, other) = if ranks[0] >= ranks[1] { (first, second) } else { (second, first) };
+            by_node.entry(name).or_default().push((other, shape));
+        }
+        by_node.into_iter().flat_map(|(name, paths)| self.sentences(self.present[name], paths)).collect()
+    }
+
+    /// A sentence for each group of a node's paths that have the same shape and the same cause.
+    fn sentences(&self, node: &Node, paths: Vec<(&str, Shape<'_>)>) -> Vec<Remark> {
+        let mut groups: BTreeMap<(Shape<'_>, Option<Cause>), Vec<&str>> = BTreeMap::new();
+        for (other, shape) in paths {
+            let is_indirect = matches!(shape, Shape::Broken | Shape::Relayed(_));
+            let cause = is_indirect.then(|| cause(node, self.present.get(other).copied()));
+            groups.entry((shape, cause)).or_default().push(other);
+        }
+        let mut remarks = Vec::new();
+        for ((shape, cause), others) in groups {
+            let (name, ends) = (node.name(), listed(&others));
+            let why = cause.map(|cause| self.advice(node, &others, shape, cause)).unwrap_or_default();
+            let text = match shape {
+                Shape::Broken => format!("node {name} has no working path to {ends}: {why}"),
+                Shape::Undecided => format!("node {name} has not finished probing {ends}"),
+                Shape::Relayed(relay) => format!("node {name} reaches {ends} only through the relay {relay}: {why}"),
+                Shape::Narrow(bytes) => format!(
+                    "node {name} sends packets of at most {bytes} bytes to {ends}: a link on the way has a small MTU"
+                ),
+            };
+            let weight = match (shape, cause) {
+                (Shape::Broken, _) if node.encryption_stage().sends_encrypted() => Weight::Fault,
+                (Shape::Broken, _) | (_, Some(Cause::ClosedPort)) => Weight::Risk,
+                _ => Weight::Note,
+            };
+            remarks.push(Remark { weight, id: format!("{name} {shape:?} {cause:?}"), text });
+        }
+        remarks
+    }
+
+    /// The cause in words, with its remedy if there is one.
+    fn advice(&self, node: &Node, others: &[&str], shape: Shape<'_>, cause: Cause) -> String {
+        let is_broken = shape == Shape::Broken;
+        let off = if is_broken && self.count == 0 { "unless the other end is off, " } else { "" };
+        let reason = match cause {
+            Cause::ClosedPort => {
+                // A node that fails with several others is more likely the cause than all of those.
+                let suspects = if others.len() == 1 || is_behind_nat(node) { others } else { &[] };
+                let ends = suspects.iter().filter_map(|other| self.present.get(*other).copied());
+                let ports = ports(ends.chain([node]).filter(|end| !is_behind_nat(end)));
+                return format!("{off}a firewall probably drops the packets; open {ports}");
+            }
+            Cause::OwnNat if is_broken => {
+                return format!("{off}it or a relay needs an open UDP port; `minictl network status` says which");
+            }
+            Cause::OwnNat => "it is behind NAT",
+            Cause::BothBehindNat => "both ends are behind NAT",
+            Cause::NoCommonIpVersion => "one end has only IPv4, and the other only IPv6",
+        };
+        if !is_broken {
+            return reason.to_owned();
+        }
+        let relays = self.present.values().copied().filter(|relay| is_relay(relay) && !is_behind_nat(relay));
+        let relays = relays.filter(|relay| relay.name() != node.name() && !others.contains(&relay.name()));
+        let ports = ports(relays);
+        let open = if ports.is_empty() { ports } else { format!("open {ports}, or ") };
+        format!(
+            "{reason}, and there is no relay that both reach; {open}allow a node that both reach: minictl label node \
+             NAME {RELAY_LABEL}=true"
+        )
+    }
+}
+
+fn has_device(node: &Node) -> bool {
+    node.encryption_stage() >= EncryptionStage::Prepared && problem(node).is_none()
+}
+
+fn cause(node: &Node, other: Option<&Node>) -> Cause {
+    match other {
+        None if is_behind_nat(node) => Cause::OwnNat,
+        Some(other) if ip_versions(node).is_disjoint(&ip_versions(other)) => Cause::NoCommonIpVersion,
+        Some(other) if is_behind_nat(node) && is_behind_nat(other) => Cause::BothBehindNat,
+        _ => Cause::ClosedPort,
+    }
+}
+
+/// The versions of IP in which a node has an address: 4, 6 or both.
+fn ip_versions(node: &Node) -> BTreeSet<u8> {
+    let reported = node.network().into_iter().flat_map(|network| &network.addresses).map(String::as_str);
+    let addresses = reported.chain(node.address("InternalIP")).filter_map(|address| address.parse::<IpAddr>().ok());
+    addresses.map(|address| if address.is_ipv4() { 4 } else { 6 }).collect()
+}
+
+/// The WireGuard ports of some nodes: `UDP port 7657 on nodes a and b`. Empty without nodes.
+fn ports<'n>(nodes: impl Iterator<Item = &'n Node>) -> String {
+    let mut by_port: BTreeMap<i32, Vec<&str>> = BTreeMap::new();
+    for node in nodes {
+        by_port.entry(node.network().map_or(0, |network| network.port)).or_default().push(node.name());
+    }
+    let mut parts = Vec::new();
+    for (port, mut names) in by_port.into_iter().take(MAX_NAMES) {
+        names.sort_unstable();
+        parts.push(format!("UDP port {port} on {}", listed(&names)));
+    }
+    parts.join(", and ")
+}

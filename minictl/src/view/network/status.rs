@@ -1,0 +1,86 @@
+//! The page of `minictl network status`, and the line about the network in `minictl describe node`.
+
+use minipod_proto::Resource;
+use minipod_proto::encryption::{is_relay, network_word};
+use minipod_proto::v1::{EncryptionStage, Node};
+
+use super::paths::Shape;
+use super::{Survey, Weight, is_absent, is_behind_nat, shortened};
+use crate::view::{table::Table, text};
+
+/// The cluster's stage, a row for each node, and the remarks.
+pub fn page(stage: EncryptionStage, nodes: &[Node]) -> String {
+    let meaning = match stage {
+        EncryptionStage::Unspecified => "the table has the stage of each node",
+        EncryptionStage::Off => "nodes send plain packets",
+        EncryptionStage::Prepared => "nodes send plain packets, and accept encrypted ones too",
+        EncryptionStage::Sending => "nodes send encrypted packets, and accept plain ones too",
+        EncryptionStage::On => "nodes send and accept only encrypted packets",
+    };
+    let mut page = format!("encryption: {} ({meaning})\n", stage.name());
+    let survey = Survey::new(nodes);
+    let mut table = Table::new(&["NAME", "STAGE", "WIREGUARD", "PORT", "NAT", "RELAY", "PATHS"]);
+    for node in nodes {
+        let (implementation, port) = match node.network() {
+            None => ("<old agent>", "<none>".to_owned()),
+            Some(network) if network.implementation.is_empty() => ("<none>", network.port.to_string()),
+            Some(network) => (network.implementation.as_str(), network.port.to_string()),
+        };
+        let [nat, relay] = [is_behind_nat(node), is_relay(node)].map(|holds| if holds { "yes" } else { "no" });
+        let (stage, paths) = (node.encryption_stage().name(), paths_cell(&survey, node));
+        table.row([node.name(), stage, implementation, &port, nat, relay, &paths].map(str::to_owned));
+    }
+    if !table.is_empty() {
+        page += &table.render(true);
+    }
+    for remark in shortened(survey.remarks()) {
+        let title = match remark.weight {
+            Weight::Fault => "broken",
+            Weight::Risk => "warning",
+            Weight::Note => "note",
+        };
+        page += &format!("{title}: {}\n", text::line(&remark.text));
+    }
+    page
+}
+
+/// Counts the unusual paths of a node: `1 broken, 2 relayed`.
+fn paths_cell(survey: &Survey<'_>, node: &Node) -> String {
+    if is_absent(node) {
+        return "<out of contact>".to_owned();
+    }
+    let mut counts = [("broken", 0), ("undecided", 0), ("relayed", 0), ("narrow", 0), ("more", 0)];
+    for (_, shape) in survey.shapes(node) {
+        let position = match shape {
+            Shape::Broken => 0,
+            Shape::Undecided => 1,
+            Shape::Relayed(_) => 2,
+            Shape::Narrow(_) => 3,
+        };
+        counts[position].1 += 1;
+    }
+    counts[4].1 = node.network().map_or(0, |network| network.more_paths);
+    let parts: Vec<String> =
+        counts.iter().filter(|(_, count)| *count > 0).map(|(word, count)| format!("{count} {word}")).collect();
+    match (parts.is_empty(), node.encryption_stage(), super::problem(node)) {
+        (false, ..) => parts.join(", "),
+        (true, _, Some(_)) if !node.is_ready() => "broken".to_owned(),
+        (true, EncryptionStage::Off, _) => network_word(node).to_owned(),
+        (true, ..) => "direct".to_owned(),
+    }
+}
+
+/// A node's part in the network, in one line. `None` if its agent is too old to encrypt.
+pub fn summary(node: &Node) -> Option<String> {
+    let network = node.network()?;
+    let mut parts = vec![format!("encryption {}", node.encryption_stage().name())];
+    if !network.implementation.is_empty() {
+        parts.push(format!("{} at UDP port {}", network.implementation, network.port));
+    }
+    parts.extend(network.is_behind_nat.then(|| "behind NAT".to_owned()));
+    if !network.seen_address.is_empty() {
+        parts.push(format!("seen as {}", network.seen_address));
+    }
+    parts.extend(is_relay(node).then(|| "may be a relay".to_owned()));
+    Some(parts.join(", "))
+}
