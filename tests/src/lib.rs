@@ -11,6 +11,8 @@
 //! - [`faults`] cuts the network links of nodes, and waits for pods to move. [`storage`] has a CSI driver.
 //! - [`databases`] runs PostgreSQL and SQLite on claims, and records which transactions they acknowledge.
 //! - [`web`] has a web site, its routes and its clients.
+//! - [`world`] is an encrypted cluster of machines behind NAT and at providers. [`capture`] listens between nodes, and
+//!   [`netns`] runs code in the network of a machine or a pod.
 //! - [`port`] finds free ports for servers. [`registry`] starts an image registry; the node agent's tests use the same
 //!   code.
 //! - [`e2e`] is the benchmark `schedule-e2e`, [`scale`] the benchmark `apiserver`, and [`access`]
@@ -18,12 +20,14 @@
 #![forbid(unsafe_code)]
 
 pub mod access;
+pub mod capture;
 pub mod cluster;
 pub mod databases;
 pub mod e2e;
 pub mod faults;
 pub mod hollow;
 pub mod kernel;
+pub mod netns;
 pub mod plane;
 pub mod podman;
 pub mod port;
@@ -37,6 +41,7 @@ pub mod target;
 pub mod wait;
 pub mod web;
 pub mod wire;
+pub mod world;
 
 // The module `registry` takes this limit from its parent.
 use wait::PATIENCE;

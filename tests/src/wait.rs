@@ -37,15 +37,21 @@ pub async fn until<T, E: Display, F: Future<Output = Result<T, E>>>(what: &str, 
 ///
 /// # Panics
 /// After [`PATIENCE`], with `what` and the last error.
-pub fn blocking<T>(what: &str, mut attempt: impl FnMut() -> Result<T, String>) -> T {
+pub fn blocking<T>(what: &str, attempt: impl FnMut() -> Result<T, String>) -> T {
+    at_most(PATIENCE, what, attempt)
+}
+
+/// As [`blocking`], with another limit.
+///
+/// # Panics
+/// After `limit`, with `what` and the last error.
+pub fn at_most<T>(limit: Duration, what: &str, mut attempt: impl FnMut() -> Result<T, String>) -> T {
     let start = Instant::now();
     loop {
         let began = Instant::now();
         match attempt() {
             Ok(value) => return value,
-            Err(last) => {
-                assert!(start.elapsed() < PATIENCE, "waited {} s for {what}; last: {last}", PATIENCE.as_secs())
-            }
+            Err(last) => assert!(start.elapsed() < limit, "waited {} s for {what}; last: {last}", limit.as_secs()),
         }
         std::thread::sleep(pause_after(began));
     }

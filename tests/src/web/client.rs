@@ -29,6 +29,12 @@ impl Client {
         Client { headers: format!("{}{line}\r\n", self.headers), ..self }
     }
 
+    /// Sets the time for a connection, and for each part of an answer.
+    #[must_use]
+    pub fn with_patience(self, patience: Duration) -> Client {
+        Client { patience, ..self }
+    }
+
     /// Returns the status and the body, as in `200 hello`.
     ///
     /// # Errors
@@ -59,7 +65,7 @@ impl Client {
 /// Sends requests on new connections until an answer begins with `start`. Returns that answer. A request
 /// that a lost machine has swallowed delays the next one only a little.
 pub fn until_answer(node: Ipv4Addr, host: &str, path: &str, start: &str) -> String {
-    let client = || Client { patience: Duration::from_secs(2), ..Client::new(node) };
+    let client = || Client::new(node).with_patience(Duration::from_secs(2));
     wait::blocking(&format!("{start:?} for {host}{path} at {node}"), || match client().get(host, path) {
         Ok(answer) if answer.starts_with(start) => Ok(answer),
         other => Err(format!("{other:?}")),

@@ -6,6 +6,7 @@ use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
 use minipod_tests::cluster::{bin_dir, text};
+use minipod_tests::netns::Netns;
 use minipod_tests::wait::PATIENCE;
 use tempfile::TempDir;
 
@@ -65,6 +66,11 @@ impl Daemons {
     /// The cluster's data directory.
     pub fn data(&self) -> PathBuf {
         Path::new("/var/lib/minipod-local").join(&self.number)
+    }
+
+    /// The network namespace of the node with this position in [`NODES`].
+    pub fn netns(&self, index: usize) -> Netns {
+        Netns::named(&format!("mp{}n{index}", self.number))
     }
 
     /// The name of the scheduler.

@@ -40,6 +40,7 @@ const CHAOS_OF_EVERY_RUN: &[&str] = &[
 /// machines, 100,000 requests or clusters, 200 pods.
 const HEAVY: &[(&str, &str)] = &[
     ("scheduler", "fuzz::the_fast_core_decides"),
+    ("tests", "encryption::anywhere::"),
     ("tests", "examples::overlap::overlap_loses_none"),
     ("tests", "gateway::continuity::none_of_100_000"),
     ("tests", "sidecars::fleet::"),
@@ -59,6 +60,7 @@ const LONG: &[(&str, &str)] = &[
 /// each. Only `install-test` is not among these commands, because it needs a release build.
 const RUN_BY_COMMANDS: &[(&str, &str, &str)] = &[
     ("nodeagent", "power_cut::", "vm-test --power"),
+    ("nodeagent/network lib", "encryption::", "vm-test --wireguard"),
     ("tests", "nfs::", "vm-test --nfs"),
     ("tests chaos", "faults::f20", "vm-test --clock"),
     ("tests chaos", "faults::outage", "chaos outage"),
@@ -89,6 +91,7 @@ const OF_XTASK: &[(Step, &str)] = &[
     (Step::Long, "vm-test --features"),
     (Step::Long, "vm-test --nfs"),
     (Step::Long, "vm-test --power"),
+    (Step::Long, "vm-test --wireguard"),
     (Step::Long, "chaos outage"),
     // This command runs all rounds of these faults, and the step `more-chaos` only the first ones.
     (Step::Long, "chaos f38"),

@@ -9,11 +9,15 @@ mod images;
 mod input;
 mod logins;
 pub mod network;
+mod paths;
 mod processes;
 mod store;
 mod volumes;
 
 use std::time::Duration;
+
+use minipod_tests::world::World;
+use minipod_tests::world::internet::Site;
 
 use crate::case::{self, number_in};
 use crate::claims::{self, ONE_SERVER, THREE_NODES, TWO_NODES};
@@ -79,6 +83,17 @@ faults! {
     f42_strikes_behind_the_gateway: gateway::strikes_under_requests, Setup { schedulers: 1, slowness: 4, ..USUAL };
     #[ignore = "takes ten minutes: cargo xtask chaos outage"]
     outage: long_outage, USUAL;
+}
+
+// These faults need machines behind NAT, so they have a cluster of their own kind.
+#[test]
+fn f43_relay_ends() {
+    World::run(&[Site::Home, Site::Mobile, Site::Six], paths::end_each_relay);
+}
+
+#[test]
+fn f44_new_address_of_a_home() {
+    World::run(&[Site::Cloud, Site::Home, Site::Mobile, Site::Cabin], paths::change_addresses);
 }
 
 /// All API servers are away for a long time. Only the movers end.

@@ -4,6 +4,7 @@ mod addresses;
 mod apps;
 mod backups;
 mod claims;
+mod encryption;
 mod ingresses;
 mod logins;
 mod recorded;
@@ -40,10 +41,14 @@ fn a_rolling_upgrade_keeps_apps_copies_and_backups() {
             backups.add(name);
             claims::move_there_and_back(&user);
         }
+        if name == NODES[0] {
+            encryption::assert_refused(&user, NODES[1]);
+        }
         apps.assert_served(name);
         assert_same(&before, &state(), name);
     }
     user.current("check");
+    encryption::assert_plain(&user, &daemons);
     logins::assert_expired_one_is_renewed(&daemons.data());
     ingresses::write_again(&user);
     apps.wake_and_release();

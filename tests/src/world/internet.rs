@@ -1,0 +1,215 @@
+//! The lines and routers between the machines of a [`World`](super::World). All of it is in the namespaces of one
+//! cluster, and has no way out.
+//!
+//! The site with the number N has the public addresses 198.18.N.10 and 2001:db8:N::10 (RFC 2544, RFC 3849). Behind a
+//! router, its machine has 192.168.N.10.
+
+use std::net::Ipv4Addr;
+
+use minictl::local::Slot;
+
+use crate::netns::Netns;
+
+/// The place of a machine.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Site {
+    /// Public, with IPv4 and IPv6. It has the API server.
+    Hub,
+    /// Public, with IPv4 and IPv6. Its path to `Cloud` carries only [`NARROW_BYTES`], and drops fragments.
+    Rented,
+    /// Behind 1:1 NAT.
+    Cloud,
+    /// Behind NAT that keeps ports.
+    Home,
+    /// Behind NAT with random ports.
+    Mobile,
+    /// Public, with IPv6 only.
+    Six,
+    /// Behind NAT that keeps ports, as `Home`.
+    Cabin,
+}
+
+/// The largest packet between `Rented` and `Cloud`. Larger ones get lost without a message.
+pub const NARROW_BYTES: i32 = 1_280;
+/// The namespaces of the routers have these numbers and higher ones, so the removal of the cluster finds them.
+const FIRST_ROUTER: usize = 100;
+
+impl Site {
+    /// All sites, by their numbers.
+    pub const ALL: [Site; 7] = [Site::Hub, Site::Rented, Site::Cloud, Site::Home, Site::Mobile, Site::Six, Site::Cabin];
+
+    /// The name of the site's node.
+    #[must_use]
+    pub fn name(self) -> &'static str {
+        ["hub", "rented", "cloud", "home", "mobile", "six", "cabin"][self as usize]
+    }
+
+    /// The IPv4 address at which the internet sees the site at first. `Six` has none.
+    #[must_use]
+    pub fn public_address(self) -> Ipv4Addr {
+        Ipv4Addr::new(198, 18, self as u8, 10)
+    }
+
+    /// The address of a machine behind a router.
+    #[must_use]
+    pub fn private_address(self) -> Ipv4Addr {
+        Ipv4Addr::new(192, 168, self as u8, 10)
+    }
+
+    /// Whether no packet gets from one of the two sites to the other, whatever they try.
+    #[must_use]
+    pub fn needs_relay_to(self, other: Site) -> bool {
+        use Site::{Cabin, Cloud, Home, Mobile, Six};
+        let pair = (self.min(other), self.max(other));
+        matches!(pair, (Cloud | Home | Mobile, Six) | (Six | Mobile, Cabin) | (Home, Mobile))
+    }
+
+    /// The rules of the site's router for new connections from the internet and to it. `None` without a router.
+    fn translations(self) -> Option<(String, &'static str)> {
+        match self {
+            Site::Hub | Site::Rented | Site::Six => None,
+            Site::Cloud => Some((format!("iifname wan dnat to {}", self.private_address()), "masquerade")),
+            Site::Home | Site::Cabin => Some((String::new(), "masquerade")),
+            Site::Mobile => Some((String::new(), "masquerade fully-random")),
+        }
+    }
+}
+
+/// The network of a cluster whose nodes are the sites.
+#[derive(Debug, Clone, Copy)]
+pub struct Internet<'a>(pub(super) &'a Slot);
+
+impl Internet<'_> {
+    /// The router between all sites.
+    #[must_use]
+    pub fn backbone(self) -> Netns {
+        Netns::named(&self.0.switch_netns())
+    }
+
+    /// The machine of a site.
+    #[must_use]
+    pub fn machine(self, site: Site) -> Netns {
+        Netns::named(&self.0.netns(site as usize))
+    }
+
+    /// The router of a site that has one. A client there reaches the machine without crossing the internet.
+    #[must_use]
+    pub fn router(self, site: Site) -> Netns {
+        Netns::named(&self.router_name(site))
+    }
+
+    fn router_name(self, site: Site) -> String {
+        self.0.netns(FIRST_ROUTER + site as usize)
+    }
+
+    /// Turns the cluster's switch into the backbone, separates it from this machine, and connects all sites.
+    pub(super) fn create(self) {
+        let narrow = format!("{{ line{}, line{} }}", Site::Rented as u8, Site::Cloud as u8);
+        self.backbone().run(&format!(
+            "ip link delete host
+            echo 1 >/proc/sys/net/ipv4/ip_forward
+            echo 1 >/proc/sys/net/ipv6/conf/all/forwarding
+            echo 0 >/proc/sys/net/ipv6/conf/default/accept_dad
+            nft 'table inet internet {{
+                set cut {{ type ifname; }}
+                chain arriving {{
+                    type filter hook prerouting priority raw
+                    iifname lo accept
+                    ip saddr != 198.18.0.0/15 drop
+                    ip daddr != 198.18.0.0/15 drop
+                }}
+                chain passing {{
+                    type filter hook forward priority filter
+                    iifname @cut drop
+                    oifname @cut drop
+                    iifname {narrow} oifname {narrow} meta length > {NARROW_BYTES} drop
+                    iifname {narrow} oifname {narrow} ip frag-off & 0x3fff != 0 drop
+                }}
+            }}'"
+        ));
+        for site in Site::ALL {
+            if let Some((inwards, outwards)) = site.translations() {
+                self.create_router(site, &inwards, outwards);
+            }
+            self.plug_in(site);
+        }
+    }
+
+    fn create_router(self, site: Site, inwards: &str, outwards: &str) {
+        let name = self.router_name(site);
+        let made = std::process::Command::new("ip").args(["netns", "add", &name]).status();
+        assert!(made.expect("ip starts").success(), "ip netns add {name}");
+        self.lay_line(site, &name);
+        self.router(site).run(&format!(
+            "echo 1 >/proc/sys/net/ipv4/ip_forward
+            nft 'table ip router {{
+                chain inwards {{
+                    type nat hook prerouting priority dstnat
+                    {inwards}
+                }}
+                chain outwards {{ type nat hook postrouting priority srcnat; oifname wan {outwards}; }}
+                chain own {{ type filter hook input priority filter; iifname wan drop; }}
+                chain passing {{ type filter hook forward priority filter; iifname wan ct state new ct status ! dnat drop; }}
+            }}'"
+        ));
+    }
+
+    /// Connects the backbone to the link `wan` of the site's first namespace.
+    fn lay_line(self, site: Site, netns: &str) {
+        let number = site as u8;
+        self.backbone().run(&format!(
+            "ip link add line{number} type veth peer name wan netns {netns}
+            ip address add 198.18.{number}.1/24 dev line{number}
+            ip address add 2001:db8:{number}::1/64 dev line{number}
+            ip link set line{number} up"
+        ));
+        let end = Netns::named(netns);
+        end.run("echo 0 >/proc/sys/net/ipv6/conf/wan/accept_dad; ip link set wan up");
+        if site != Site::Six {
+            end.run(&format!(
+                "ip address add {}/24 dev wan; ip route add default via 198.18.{number}.1",
+                site.public_address()
+            ));
+        }
+        if site.translations().is_none() {
+            end.run(&format!(
+                "ip address add 2001:db8:{number}::10/64 dev wan; ip route add default via 2001:db8:{number}::1"
+            ));
+        }
+    }
+
+    /// Connects a machine that has just got a new namespace. Its link to the former switch stays, without an address.
+    pub(super) fn plug_in(self, site: Site) {
+        let (number, name, machine) = (site as u8, self.0.netns(site as usize), self.machine(site));
+        machine.run("ip link set eth0 down; ip address flush dev eth0");
+        if site.translations().is_none() {
+            return self.lay_line(site, &name);
+        }
+        self.router(site).run(&format!(
+            "ip link add lan type veth peer name wan netns {name}
+            ip address add 192.168.{number}.1/24 dev lan
+            ip link set lan up"
+        ));
+        machine.run(&format!(
+            "ip address add {}/24 dev wan; ip link set wan up; ip route add default via 192.168.{number}.1",
+            site.private_address()
+        ));
+    }
+
+    /// Lets all packets from and to a site get lost, or pass again.
+    pub fn cut(self, site: Site, is_cut: bool) {
+        let verb = if is_cut { "add" } else { "delete" };
+        self.backbone().run(&format!("nft '{verb} element inet internet cut {{ line{} }}'", site as u8));
+    }
+
+    /// Gives a site's router another public address. The router forgets its connections, and the machine gets no sign.
+    pub fn change_address(self, site: Site) {
+        let number = site as u8;
+        self.router(site).run(&format!(
+            "ip address delete {}/24 dev wan
+            ip address add 198.18.{number}.20/24 dev wan
+            ip route add default via 198.18.{number}.1",
+            site.public_address()
+        ));
+    }
+}

@@ -1,0 +1,295 @@
+//! An encrypted cluster whose machines stand at different places: at providers, behind NAT, and with IPv6 only.
+//! [`internet`] has the network between them. The nodes join with a token, and nobody tells them their addresses.
+//!
+//! The test itself runs on the machine of the API server, so the cluster's client and minictl work as usual.
+
+pub mod internet;
+
+use std::fs;
+use std::panic::{AssertUnwindSafe, catch_unwind};
+use std::path::PathBuf;
+use std::time::{Duration, Instant};
+
+use minictl::local::{Launch, LocalCluster, NodeOptions, Options};
+use minipod_client::Query;
+use minipod_proto::Resource;
+use minipod_proto::encryption::RELAY_LABEL;
+use minipod_proto::v1::node_path::State;
+use minipod_proto::v1::{EncryptionStage, Node, Pod};
+use tokio::runtime::Runtime;
+
+use crate::cluster::{Cluster, bin_dir, images, text};
+use crate::netns::Netns;
+use crate::wait;
+use internet::{Internet, Site};
+
+/// The first is a relay because it has the API server, and the second by its label.
+pub const RELAYS: [Site; 2] = [Site::Hub, Site::Rented];
+/// Shorter than [`wait::PATIENCE`], because a test goes on after a part has failed.
+const PATIENCE: Duration = Duration::from_secs(90);
+/// The name of the API server's daemon.
+const API_SERVER: &str = "apiserver";
+/// Prints a machine's addresses, rules and routes.
+const SHOW_NETWORK: &str = "ip -brief address; ip -4 rule; ip -4 route show table all | grep -v 'table local'";
+/// In a script on a machine, the name of its WireGuard device. All machines see the sockets of every wireguard-go.
+pub const DEVICE: &str = "\"$(ip -brief link | grep -o '^mpw[0-9a-f]*')\"";
+
+/// The cluster and its network.
+pub struct World {
+    /// The cluster. It has a machine for each site, and an agent runs on those of the `members`.
+    pub cluster: Cluster,
+    /// The sites whose nodes have joined.
+    pub members: Vec<Site>,
+    runtime: Runtime,
+    failures: Vec<String>,
+}
+
+impl World {
+    /// Starts a cluster with the [`RELAYS`] and the nodes of these sites, and calls `test` when all paths work.
+    ///
+    /// # Panics
+    /// When the cluster does not start, or the test or one of its parts fails.
+    pub fn run(sites: &[Site], test: fn(&mut World)) {
+        let mut world = World::build();
+        let hub = world.internet().machine(Site::Hub);
+        hub.within(|| {
+            world.part("the start", |world| world.begin(sites));
+            if world.failures.is_empty() {
+                world.part("the test", test);
+            }
+        });
+        assert!(world.failures.is_empty(), "these parts have failed:\n\n{}", world.failures.join("\n\n"));
+        world.cluster.local.stop().expect("taken down");
+    }
+
+    /// Runs a part of a test. After a failure, it prints the state of the network, and the test goes on.
+    pub fn part(&mut self, name: &str, part: impl FnOnce(&mut World)) {
+        let start = Instant::now();
+        let outcome = catch_unwind(AssertUnwindSafe(|| part(self)));
+        eprintln!("{name}: {} after {:.1?}", if outcome.is_ok() { "ended" } else { "FAILED" }, start.elapsed());
+        if let Err(panic) = outcome {
+            let cause = panic.downcast_ref::<String>().map(String::as_str).or(panic.downcast_ref::<&str>().copied());
+            self.failures.push(format!("{name}: {}", cause.unwrap_or_default()));
+            self.print_state();
+        }
+    }
+
+    /// An ordinary cluster lends its namespaces, its command lines and its removal. Nothing of its data stays.
+    fn build() -> World {
+        let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(1).enable_all().build();
+        let runtime = runtime.expect("a runtime");
+        let nodes = Site::ALL.map(|site| NodeOptions::with_memory(site.name(), "1Gi"));
+        let started = runtime.block_on(LocalCluster::start(Options::new(bin_dir(), nodes.into())));
+        let mut local = started.unwrap_or_else(|error| panic!("start the cluster: {error}"));
+        for (_, daemon) in local.daemons() {
+            daemon.kill();
+            fs::write(daemon.log(), "").expect("an empty log");
+        }
+        for site in Site::ALL {
+            local.power_off(site.name()).expect("switched off");
+            fs::remove_dir_all(local.names().node_data_dir(site as usize)).expect("the node's data");
+        }
+        fs::remove_dir_all(local.names().data().join("store")).expect("the store");
+        let world = World { cluster: Cluster { local }, members: Vec::new(), runtime, failures: Vec::new() };
+        world.internet().create();
+        // The runtime's only worker makes the connections of the cluster's client.
+        let hub = world.internet().machine(Site::Hub);
+        world.block_on(world.runtime.spawn(async move { hub.enter() })).expect("the worker is at the hub");
+        world
+    }
+
+    fn begin(&mut self, sites: &[Site]) {
+        fs::create_dir(self.shared_dir()).expect("a directory");
+        self.launch(API_SERVER).set_flag("secure-listen", None);
+        self.launch("scheduler-0").set_flag("server", Some("https://127.0.0.1:6443"));
+        self.restart(API_SERVER);
+        self.restart("scheduler-0");
+        until("the API server", || self.try_minictl("get serviceaccount default"));
+        self.minictl("network encrypt");
+        self.join(&RELAYS);
+        self.minictl(&format!("label node {} {RELAY_LABEL}=true", Site::Rented.name()));
+        self.join(sites);
+        self.until_paths_work();
+    }
+
+    /// Lets the machines of these sites join at the same time, and starts a [server](World::start_server) on each.
+    ///
+    /// # Panics
+    /// When a node or its pod does not become ready.
+    pub fn join(&mut self, sites: &[Site]) {
+        let token = self.minictl(&format!("token create --uses={}", sites.len()));
+        let no_nameservers = self.cluster.local.names().data().join("resolv.conf");
+        fs::write(&no_nameservers, "").expect("written");
+        for &site in sites {
+            let launch = self.launch(site.name());
+            for flag in ["server", "kubeconfig", "node-ip"] {
+                launch.set_flag(flag, None);
+            }
+            launch.set_flag("join", Some(token.trim()));
+            launch.set_flag("resolv-conf", Some(&no_nameservers.to_string_lossy()));
+            self.restart(site.name());
+            self.members.push(site);
+        }
+        for &site in sites {
+            let name = site.name();
+            until(&format!("node {name} to be ready"), || {
+                let node = self.node(site)?;
+                if node.is_ready() { Ok(()) } else { Err(format!("{:?}", node.status().conditions)) }
+            });
+            for archive in images() {
+                self.minictl(&format!("image load {} --node {name}", archive.display()));
+            }
+            self.start_server(&pod_of(site), site, false);
+        }
+        for &site in sites {
+            self.pod(&pod_of(site));
+        }
+    }
+
+    /// Creates a pod with the label `name`. It serves the files of [`World::shared_dir`] at the TCP port 8080, and
+    /// appends all that comes to the UDP port 9000 to the file `heard` there.
+    pub fn start_server(&self, name: &str, site: Site, has_host_network: bool) {
+        let (node, dir) = (site.name(), self.shared_dir().display().to_string());
+        self.create(&format!(
+            "{{apiVersion: v1, kind: Pod, metadata: {{name: {name}, labels: {{name: {name}}}}}, spec: {{
+              nodeName: {node}, hostNetwork: {has_host_network}, terminationGracePeriodSeconds: 0,
+              volumes: [{{name: shared, hostPath: {{path: {dir}}}}}],
+              containers: [{{name: main, image: minipod.local/toolbox, imagePullPolicy: Never,
+                command: [sh, -c, '/bin/nc -dulk 9000 >>/shared/heard & exec httpd -f -p 8080 -h /shared'],
+                volumeMounts: [{{name: shared, mountPath: /shared}}]}}]}}}}"
+        ));
+    }
+
+    /// A directory that the test shares with the pods of all nodes.
+    #[must_use]
+    pub fn shared_dir(&self) -> PathBuf {
+        self.cluster.local.names().data().join("shared")
+    }
+
+    /// The network between the machines.
+    #[must_use]
+    pub fn internet(&self) -> Internet<'_> {
+        Internet(self.cluster.local.names())
+    }
+
+    /// Starts a daemon again. Kills it first if it runs.
+    ///
+    /// # Panics
+    /// When the daemon does not start.
+    pub fn restart(&mut self, daemon: &str) {
+        self.cluster.local.restart(daemon).unwrap_or_else(|error| panic!("start {daemon}: {error}"));
+    }
+
+    /// Cuts the power of a machine other than `Hub`, and boots it. Only its disk keeps its state.
+    ///
+    /// # Panics
+    /// When that fails.
+    pub fn reboot(&mut self, site: Site) {
+        self.internet().machine(site).run("ip link delete wan");
+        self.cluster.local.power_off(site.name()).expect("switched off");
+        self.internet().plug_in(site);
+        self.restart(site.name());
+    }
+
+    fn launch(&mut self, daemon: &str) -> &mut Launch {
+        self.cluster.local.daemon(daemon).expect("a daemon of the cluster").launch()
+    }
+
+    /// Runs a future, such as a function of [`Cluster`].
+    pub fn block_on<T>(&self, future: impl Future<Output = T>) -> T {
+        self.runtime.block_on(future)
+    }
+
+    /// Creates the objects of a manifest.
+    pub fn create(&self, manifest: &str) {
+        self.block_on(self.cluster.create_all(manifest));
+    }
+
+    /// Runs minictl, and returns its standard output. Blanks separate the arguments.
+    ///
+    /// # Errors
+    /// When minictl fails. The error has all that it has printed.
+    pub fn try_minictl(&self, line: &str) -> Result<String, String> {
+        let output = self.cluster.minictl(&Vec::from_iter(line.split(' ')));
+        let (printed, errors) = (text(&output.stdout), text(&output.stderr));
+        if output.status.success() { Ok(printed) } else { Err(printed + &errors) }
+    }
+
+    /// As [`World::try_minictl`], for a command that must succeed.
+    ///
+    /// # Panics
+    /// When minictl fails.
+    pub fn minictl(&self, line: &str) -> String {
+        self.try_minictl(line).unwrap_or_else(|said| panic!("minictl {line}: {said}"))
+    }
+
+    /// The node of a site.
+    ///
+    /// # Errors
+    /// When the node cannot be read.
+    pub fn node(&self, site: Site) -> Result<Node, String> {
+        self.block_on(self.cluster.client().get("", site.name())).map_err(|error| error.to_string())
+    }
+
+    /// Waits until a pod runs. Returns its address and its namespace.
+    pub fn pod(&self, name: &str) -> (String, Netns) {
+        until(&format!("pod {name} to run"), || {
+            let pod: Pod = self.block_on(self.cluster.pod(name))?;
+            if !pod.condition_true("Ready") {
+                return Err(format!("{:?}", pod.status()));
+            }
+            Ok((pod.status().pod_ip.clone(), Netns::of_pod(&pod)?))
+        })
+    }
+
+    /// Waits until all nodes encrypt, all their paths work, and exactly those paths have a relay that need one.
+    pub fn until_paths_work(&self) {
+        until("the best paths", || {
+            let listed = self.block_on(self.cluster.client().list::<Node>(&Query::all()));
+            let nodes = listed.map_err(|error| error.to_string())?.items;
+            self.members.iter().try_for_each(|&site| {
+                let node = nodes.iter().find(|node| node.name() == site.name());
+                self.judge_paths(site, node.ok_or_else(|| format!("node {} is missing", site.name()))?)
+            })
+        });
+    }
+
+    fn judge_paths(&self, site: Site, node: &Node) -> Result<(), String> {
+        let paths = node.network().map_or(&[][..], |network| &network.paths);
+        let mut relayed = Vec::from_iter(paths.iter().filter(|path| !path.relay.is_empty()).map(|path| &*path.node));
+        let mut wanted =
+            Vec::from_iter(self.members.iter().filter(|other| site.needs_relay_to(**other)).map(|other| other.name()));
+        relayed.sort_unstable();
+        wanted.sort_unstable();
+        let works = node.is_ready() && paths.iter().all(|path| path.state() == State::Works);
+        if works && node.encryption_stage() == EncryptionStage::On && relayed == wanted {
+            return Ok(());
+        }
+        Err(format!("node {} should be ready, with relays to {wanted:?} only: {:?}", site.name(), node.network()))
+    }
+
+    fn print_state(&mut self) {
+        for line in ["network status", "get nodes -o wide", "get pods -o wide"] {
+            eprintln!("--- minictl {line}\n{}", self.try_minictl(line).unwrap_or_else(|said| said));
+        }
+        for (name, daemon) in self.cluster.local.daemons() {
+            eprintln!("--- the log of {name}\n{}", daemon.tail());
+        }
+        for &site in &self.members {
+            let script = format!("{SHOW_NETWORK}; nft list tables; wg show {DEVICE}");
+            let shown = self.internet().machine(site).try_run(&script).unwrap_or_else(|said| said);
+            eprintln!("--- the network of {}\n{shown}", site.name());
+        }
+    }
+}
+
+/// The name of the server that each node gets when it joins.
+#[must_use]
+pub fn pod_of(site: Site) -> String {
+    format!("pod-{}", site as u8)
+}
+
+/// As [`wait::blocking`], with the shorter patience of a part.
+pub fn until<T>(what: &str, attempt: impl FnMut() -> Result<T, String>) -> T {
+    wait::at_most(PATIENCE, what, attempt)
+}

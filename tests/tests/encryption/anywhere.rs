@@ -1,0 +1,304 @@
+//! One cluster of rented servers and homes. Starting it is expensive, so the test has parts, goes on after a failed one,
+//! and reports all failures at its end.
+
+use std::fs;
+use std::net::Ipv4Addr;
+
+use minipod_proto::sleep::Depth;
+use minipod_tests::cluster::{bin_dir, image};
+use minipod_tests::netns::Netns;
+use minipod_tests::sleeper::Sleeper;
+use minipod_tests::world::internet::{NARROW_BYTES, Site};
+use minipod_tests::world::{DEVICE, World, pod_of, until};
+
+use super::markers::{self, SERVICES, Talkers, host, stay_hidden, until_all_arrive};
+use crate::claim_data::claims::Keeper;
+use crate::claim_data::user::{User, assert_has};
+
+/// The files that the servers have, with their sizes in bytes. The page fills many packets too.
+const LARGE: (&str, usize) = ("large", 10_000_000);
+const PAGE: (&str, usize) = ("page", 300_000);
+/// The sites whose machines have an IPv4 address.
+const WITH_IPV4: [Site; 5] = [Site::Hub, Site::Rented, Site::Cloud, Site::Home, Site::Mobile];
+
+#[test]
+fn machines_anywhere_make_one_encrypted_cluster() {
+    World::run(&[Site::Cloud, Site::Home, Site::Mobile, Site::Six], |world| {
+        start_backends(world);
+        world.part("10 MB between all pods", all_pairs_carry_10_mb);
+        world.part("pods to machines", pods_reach_all_machines);
+        world.part("Services", services_answer_everywhere);
+        world.part("node ports and the gateway", visitors_get_in);
+        world.part("calls of the API", pods_call_the_api);
+        world.part("a NetworkPolicy", a_policy_knows_relayed_senders);
+        world.part("sleep", relayed_clients_wake_apps);
+        world.part("a volume's move", a_volume_moves_between_homes);
+        world.part("the truth about relayed and narrow paths", commands_name_relayed_paths);
+        world.part("the truth about a broken path", commands_name_a_broken_path);
+
+        world.part("the control of the capture", markers::the_capture_sees_plain_text);
+        let mut talkers = None;
+        stay_hidden(world, "the start of the talkers", |world| talkers = Some(Talkers::start(world)));
+        stay_hidden(world, "a restart of all agents", restart_agents);
+        stay_hidden(world, "a boot", |world| world.reboot(Site::Home));
+        stay_hidden(world, "a join", join_the_cabin);
+        stay_hidden(world, "a node's removal", remove_the_cabin);
+        stay_hidden(world, "the loss of all packet rules", |world| on_all_machines(world, "nft flush ruleset"));
+        stay_hidden(world, "the loss of all devices", delete_devices);
+        world.part("the paths at the end", |world| world.until_paths_work());
+    });
+}
+
+/// The name of the pod that has the network of a site's machine.
+fn machine_of(site: Site) -> String {
+    format!("machine-{}", site as u8)
+}
+
+fn start_backends(world: &World) {
+    for (name, bytes) in [LARGE, PAGE] {
+        let mut content = vec![0; bytes];
+        fastrand::fill(&mut content);
+        fs::write(world.shared_dir().join(name), content).expect("written");
+    }
+    for site in WITH_IPV4 {
+        world.start_server(&machine_of(site), site, true);
+    }
+    for ((name, port), backend) in SERVICES.into_iter().zip([pod_of(Site::Rented), machine_of(Site::Cloud)]) {
+        let path =
+            format!("{{path: /, pathType: Prefix, backend: {{service: {{name: {name}, port: {{number: 80}}}}}}}}");
+        world.create(&format!(
+            "{{apiVersion: v1, kind: Service, metadata: {{name: {name}}}, spec: {{type: NodePort,
+              selector: {{name: {backend}}}, ports: [{{name: tcp, port: 80, targetPort: 8080, nodePort: {port}}},
+              {{name: udp, protocol: UDP, port: 9000, nodePort: {port}}}]}}}}"
+        ));
+        world.create(&format!(
+            "{{apiVersion: networking.k8s.io/v1, kind: Ingress, metadata: {{name: {name}}}, spec: {{
+              ingressClassName: minipod, rules: [{{host: {}, http: {{paths: [{path}]}}}}]}}}}",
+            host(name)
+        ));
+    }
+}
+
+/// Fetches a file, and compares it with the original. `server` has the last arguments of wget, up to the URL's path.
+fn fetch(world: &World, client: &Netns, server: &str, file: &str, limit_s: u32) -> Result<(), String> {
+    let original = world.shared_dir().join(file);
+    // The option -T crashes Debian's static busybox.
+    let script = format!("timeout {limit_s} busybox wget -qO- {server}/{file} | cmp - {}", original.display());
+    client.try_run(&script).map(drop)
+}
+
+/// The URL of a pod's server.
+fn url(world: &World, pod: &str) -> String {
+    format!("http://{}:8080", world.pod(pod).0)
+}
+
+/// Calls `check` for all members at the same time, and reports all of its errors.
+fn for_all_members(world: &World, check: impl Fn(Site) -> Vec<Result<(), String>> + Sync) {
+    let check = &check;
+    let errors: Vec<String> = std::thread::scope(|scope| {
+        let threads = Vec::from_iter(world.members.iter().map(|&site| (site, scope.spawn(move || check(site)))));
+        let mut errors = Vec::new();
+        for (site, thread) in threads {
+            let results = thread.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic));
+            errors.extend(results.into_iter().filter_map(Result::err).map(|error| format!("from {site:?}: {error}")));
+        }
+        errors
+    });
+    assert!(errors.is_empty(), "{}", errors.join("\n"));
+}
+
+/// Lets the pod of each member fetch a file from each of these pods, at the first try.
+fn all_fetch(world: &World, servers: &[String], file: &str) {
+    let urls = Vec::from_iter(servers.iter().map(|name| url(world, name)));
+    for_all_members(world, |site| {
+        let (_, client) = world.pod(&pod_of(site));
+        urls.iter().map(|url| fetch(world, &client, url, file, 40)).collect()
+    });
+}
+
+fn all_pairs_carry_10_mb(world: &mut World) {
+    all_fetch(world, &Vec::from_iter(world.members.iter().copied().map(pod_of)), LARGE.0);
+}
+
+fn pods_reach_all_machines(world: &mut World) {
+    all_fetch(world, &WITH_IPV4.map(machine_of), PAGE.0);
+}
+
+fn services_answer_everywhere(world: &mut World) {
+    for_all_members(world, |site| {
+        let pod = pod_of(site);
+        let call = |(name, _)| {
+            world.try_minictl(&format!("exec {pod} -- timeout 20 wget -qO /dev/null http://{name}/{}", PAGE.0))
+        };
+        SERVICES.into_iter().map(|service| call(service).map(drop)).collect()
+    });
+}
+
+/// Each Service answers at nodes that do not have its pod. `Cloud` and `Rented` use their narrow path for that.
+fn visitors_get_in(world: &mut World) {
+    let internet = world.internet();
+    let mut entrances: Vec<(Netns, Ipv4Addr)> =
+        [Site::Hub, Site::Rented, Site::Cloud].map(|site| (internet.backbone(), site.public_address())).into();
+    entrances.extend([Site::Home, Site::Mobile].map(|site| (internet.router(site), site.private_address())));
+    for (name, port) in SERVICES {
+        let at = |address: &str| format!("--header 'Host: {}' 'http://{address}'", host(name));
+        for (visitor, address) in &entrances {
+            for port in [port, 80] {
+                until("a page", || fetch(world, visitor, &at(&format!("{address}:{port}")), PAGE.0, 10));
+            }
+        }
+        until("a page by IPv6", || fetch(world, &internet.backbone(), &at("[2001:db8:5::10]"), PAGE.0, 10));
+    }
+}
+
+fn pods_call_the_api(world: &mut World) {
+    let address = world.minictl("get service kubernetes -o jsonpath={.spec.clusterIP}");
+    let call = format!(
+        "MINIPOD_KUBECONFIG={} MINIPOD_SERVER=https://{}:443 timeout 30 {} get nodes -o yaml",
+        world.cluster.local.admin_kubeconfig().display(),
+        address.trim(),
+        bin_dir().join("minictl").display()
+    );
+    for_all_members(world, |site| vec![world.pod(&pod_of(site)).1.try_run(&call).map(drop)]);
+}
+
+/// A relay must keep the sender's address. Its own pods get no rights from the packets that it passes on.
+fn a_policy_knows_relayed_senders(world: &mut World) {
+    world.create(&format!(
+        "{{apiVersion: networking.k8s.io/v1, kind: NetworkPolicy, metadata: {{name: guard}}, spec: {{
+          podSelector: {{matchLabels: {{name: guarded}}}},
+          ingress: [{{from: [{{podSelector: {{matchLabels: {{name: {}}}}}}}]}}]}}}}",
+        pod_of(Site::Home)
+    ));
+    world.start_server("guarded", Site::Mobile, false);
+    let guarded = url(world, "guarded");
+    let call = |site| fetch(world, &world.pod(&pod_of(site)).1, &guarded, PAGE.0, 2);
+    until("an answer for the allowed pod", || call(Site::Home));
+    let strangers = [Site::Six, Site::Hub, Site::Rented];
+    for site in strangers {
+        assert!(call(site).is_err_and(|error| error.contains("which is empty")), "the policy must keep {site:?} out");
+    }
+    world.minictl("delete networkpolicy guard");
+    for site in strangers {
+        until("an answer without the policy", || call(site));
+    }
+    world.minictl("delete pod guarded");
+}
+
+fn relayed_clients_wake_apps(world: &mut World) {
+    let node = Site::Mobile.name();
+    world.minictl(&format!("image load {} --node {node}", image("nginx").display()));
+    let apps = [("frozen", Depth::Freeze, 30_090), ("stopped", Depth::Stop, 30_091)]
+        .map(|(name, depth, port)| Sleeper { of_pod: format!("nodeName: {node},"), ..Sleeper::new(name, depth, port) });
+    apps.iter().for_each(|app| world.create(&app.manifest()));
+    for (app, client) in apps.iter().zip([Site::Home, Site::Six]) {
+        world.block_on(app.until_asleep(&world.cluster));
+        let answer = world.minictl(&format!("exec {} -- timeout 60 wget -qO- http://{}/", pod_of(client), app.name));
+        assert!(answer.starts_with(&app.name), "{answer}");
+        world.minictl(&format!("delete deployment/{0} service/{0}", app.name));
+    }
+}
+
+fn a_volume_moves_between_homes(world: &mut World) {
+    let (cluster, admin) = (&world.cluster, User::admin(&world.cluster));
+    world.block_on(async {
+        let keeper = Keeper::deployment(cluster, &admin, "notes").await;
+        keeper.write(cluster, "on the move").await;
+        for site in [Site::Home, Site::Mobile, Site::Six] {
+            admin.ok(&format!("volume move notes --to {}", site.name()));
+            assert_eq!(keeper.running(cluster).await.node_name(), Some(site.name()));
+            assert_eq!(keeper.read(cluster).await, "on the move");
+        }
+    });
+    admin.ok("delete deployment/notes persistentvolumeclaim/notes");
+}
+
+/// Repeats minictl until it succeeds, and one line of its output has all `parts`.
+fn until_line(world: &World, command: &str, parts: &[&str]) {
+    until(&format!("another output of `minictl {command}`"), || find_line(&world.try_minictl(command)?, parts));
+}
+
+fn find_line(said: &str, parts: &[&str]) -> Result<(), String> {
+    let is_said = said.lines().any(|line| parts.iter().all(|part| line.contains(part)));
+    if is_said { Ok(()) } else { Err(format!("no line has {parts:?}:\n{said}")) }
+}
+
+fn commands_name_relayed_paths(world: &mut World) {
+    until_line(world, "get nodes -o wide", &["hub ", " encrypted"]);
+    until_line(world, "get nodes -o wide", &["home ", " relayed"]);
+    until_line(world, "why node/home", &["mobile", "through the relay"]);
+    until_line(world, "check", &["rented", "cloud", "at most"]);
+    until_line(world, "check", &["home", "mobile", "through the relay"]);
+    let rented = world.node(Site::Rented).expect("the node");
+    let paths = &rented.network().expect("its network").paths;
+    // WireGuard takes 60 bytes of an IPv4 packet.
+    let fits = |mtu| (NARROW_BYTES - 160..=NARROW_BYTES - 60).contains(&mtu);
+    assert!(matches!(&paths[..], [path] if path.node == "cloud" && fits(path.mtu)), "{paths:?}");
+}
+
+/// The router of `Mobile` begins to drop UDP. The node still reaches the API server.
+fn commands_name_a_broken_path(world: &mut World) {
+    let router = world.internet().router(Site::Mobile);
+    router
+        .run("nft 'table ip strict { chain passing { type filter hook forward priority 0; ip protocol udp drop; }; }'");
+    world.part("the commands while it is broken", |world| {
+        // Idle nodes rarely probe a direct path, so this pod tries them all.
+        let (_, pod) = world.pod(&pod_of(Site::Mobile));
+        let others = world.members.iter().filter(|&&site| site != Site::Mobile);
+        let pings = others.map(|&site| format!("! busybox ping -q -w 5 {} & ", world.pod(&pod_of(site)).0));
+        let unanswered = pod.run(&(pings.collect::<String>() + "wait"));
+        assert_eq!(unanswered.matches(" 100% packet loss").count(), world.members.len() - 1, "{unanswered}");
+        until_line(world, "get nodes -o wide", &["mobile ", " broken"]);
+        until_line(world, "why node/mobile", &["no working path", "hub"]);
+        until_line(world, "network status", &["no working path", "mobile", "hub"]);
+        until("`check` to fail", || match world.try_minictl("check") {
+            Ok(said) => Err(said),
+            Err(said) => find_line(&said, &["no working path", "mobile", "hub"]),
+        });
+    });
+    router.run("nft delete table ip strict");
+    world.until_paths_work();
+    until("`check` to pass again", || world.try_minictl("check"));
+}
+
+/// The kernel or wireguard-go goes on while the agents are away.
+fn restart_agents(world: &mut World) {
+    let members = world.members.clone();
+    for site in &members {
+        world.cluster.local.daemon(site.name()).expect("an agent").kill();
+    }
+    world.part("the time without agents", |world| until_all_arrive(world));
+    members.iter().for_each(|site| world.restart(site.name()));
+    for site in members {
+        until("the new agent", || world.try_minictl(&format!("exec {} -- true", pod_of(site))));
+    }
+}
+
+/// The cabin and the home both keep ports, so they must find a direct path.
+fn join_the_cabin(world: &mut World) {
+    world.join(&[Site::Cabin]);
+    world.until_paths_work();
+}
+
+/// The cabin's machine runs on, but no node has its key any more.
+fn remove_the_cabin(world: &mut World) {
+    let key = world.node(Site::Cabin).expect("the node").network().expect("its network").public_key.clone();
+    let peers = |site| world.internet().machine(site).run(&format!("wg show {DEVICE} peers"));
+    assert_has(&peers(Site::Hub), &[&key]);
+    world.minictl("node remove cabin");
+    for site in world.members.iter().copied().filter(|&site| site != Site::Cabin) {
+        until("the key to go", || if peers(site).contains(&key) { Err(format!("{site:?} has it")) } else { Ok(()) });
+    }
+    world.members.retain(|&site| site != Site::Cabin);
+}
+
+fn on_all_machines(world: &World, script: &str) {
+    for &site in &world.members {
+        world.internet().machine(site).run(script);
+    }
+}
+
+/// The device also goes when wireguard-go dies, and it takes its routes along.
+fn delete_devices(world: &mut World) {
+    on_all_machines(world, &format!("ip link delete {DEVICE}"));
+}

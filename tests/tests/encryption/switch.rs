@@ -1,0 +1,192 @@
+//! Turns encryption on and off in a running cluster. The test's own threads are the clients and the servers, with
+//! sockets in the namespaces of pods and nodes. No client repeats a request.
+
+use std::io::{self, Read as _, Write as _};
+use std::net::{SocketAddr, TcpListener, TcpStream};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
+use std::thread::JoinHandle;
+use std::time::Duration;
+
+use minipod_tests::capture::Capture;
+use minipod_tests::cluster::{Cluster, pod};
+use minipod_tests::netns::Netns;
+use minipod_tests::world::DEVICE;
+use minipod_tests::{kernel, wait};
+
+use super::{MARKER, plain_packets};
+use crate::claim_data::user::{User, assert_has, both};
+
+const PORT: u16 = 8080;
+const NODE_PORT: u16 = 30_080;
+const SERVICE: &str = "{apiVersion: v1, kind: Service, metadata: {name: server},
+    spec: {type: NodePort, selector: {name: server}, ports: [{port: 8080, nodePort: 30080}]}}";
+/// The firewall of a machine whose owner has not opened the port.
+const CLOSE_PORT: &str =
+    "nft 'table inet firewall { chain input { type filter hook input priority 0; udp dport 7657 drop; }; }'";
+/// A request has this many markers, so it fills several packets of the full size.
+const MARKERS: usize = 1_000;
+/// The pause of a client between two requests.
+const PAUSE: Duration = Duration::from_millis(10);
+/// A connection that is silent for this time counts as lost.
+const PATIENCE: Duration = Duration::from_secs(30);
+
+#[tokio::test(flavor = "multi_thread")]
+async fn encryption_goes_on_and_off_under_requests() {
+    let cluster = Cluster::start(&[("node-a", "1Gi"), ("node-b", "1Gi")]).await;
+    let (admin, names) = (User::admin(&cluster), cluster.local.names());
+    let node_b = Netns::named(&names.netns(1));
+    let ways = start_servers(&cluster, &node_b).await;
+    let load = Load::start(&ways);
+    let mut open: Vec<Connection> = ways.iter().map(Way::open).collect();
+
+    node_b.run(CLOSE_PORT);
+    let refusal = admin.run("network encrypt --timeout 8s");
+    assert!(!refusal.status.success(), "{}", both(&refusal));
+    assert_has(&both(&refusal), &["node-b", "UDP port 7657", "the network stays plain"]);
+    assert_has(&admin.ok("network status"), &["encryption: Off"]);
+    assert!(listen(&cluster, &load).has(MARKER), "the capture must see the marker in a plain cluster");
+    open.iter_mut().for_each(|connection| connection.assert_alive("the refusal"));
+
+    node_b.run("nft delete table inet firewall");
+    admin.ok("network encrypt");
+    assert_has(&admin.ok("network status"), &["encryption: On"]);
+    assert_eq!(admin.ok("get nodes -o wide").matches(" encrypted").count(), 2);
+    load.goes_on();
+    listen(&cluster, &load).assert_hides(MARKER, &plain_packets(&cluster));
+    open.extend(ways.iter().map(Way::open));
+    open.iter_mut().for_each(|connection| connection.assert_alive("`network encrypt`"));
+
+    admin.ok("network decrypt");
+    load.goes_on();
+    assert!(listen(&cluster, &load).has(MARKER), "the network is plain again");
+    open.iter_mut().for_each(|connection| connection.assert_alive("`network decrypt`"));
+    load.stop();
+
+    let program = node_b.run(&format!("printf 'wireguard-go %s' {DEVICE}"));
+    cluster.local.stop().expect("taken down");
+    let is_gone = || kernel::processes_with_argument(&program).is_empty();
+    wait::until_true("wireguard-go to end with its cluster", is_gone).await;
+}
+
+/// Starts echo servers in a pod of `node-b` and on that machine. Returns all ways to them through `node-a`.
+async fn start_servers(cluster: &Cluster, node_b: &Netns) -> Vec<Way> {
+    cluster.create_all(SERVICE).await;
+    let (_, client) = start_pod(cluster, "client", "node-a").await;
+    let (pod_ip, server) = start_pod(cluster, "server", "node-b").await;
+    [&server, node_b].into_iter().for_each(serve_echoes);
+    let cluster_ip = User::admin(cluster).ok("get service server -o 'jsonpath={.spec.clusterIP}'");
+    let names = cluster.local.names();
+    let mut ways = vec![Way { from: None, to: (names.node_ip(0), NODE_PORT).into() }];
+    for address in [pod_ip, cluster_ip, names.node_ip(1).to_string()] {
+        let to = SocketAddr::new(address.trim().parse().expect("an address"), PORT);
+        ways.push(Way { from: Some(client.clone()), to });
+    }
+    for way in &ways {
+        wait::blocking("a first connection", || way.connect(Duration::from_secs(1)).map_err(|error| error.to_string()));
+    }
+    ways
+}
+
+async fn start_pod(cluster: &Cluster, name: &str, node: &str) -> (String, Netns) {
+    let manifest = format!(
+        "{{apiVersion: v1, kind: Pod, metadata: {{name: {name}, labels: {{name: {name}}}}}, spec: {{nodeName: {node},
+          containers: [{{name: c, image: minipod.local/busybox, imagePullPolicy: Never, command: [sleep, infinity]}}]}}}}"
+    );
+    cluster.create(pod(&manifest)).await;
+    let running = cluster.until_phase(name, "Running").await;
+    (running.status().pod_ip.clone(), Netns::of_pod(&running).expect("its namespace"))
+}
+
+/// The server runs until the test's process ends.
+fn serve_echoes(netns: &Netns) {
+    let listener = netns.within(|| TcpListener::bind(("0.0.0.0", PORT))).expect("the port is free");
+    std::thread::spawn(move || {
+        for stream in listener.incoming().flatten() {
+            std::thread::spawn(move || io::copy(&mut &stream, &mut &stream));
+        }
+    });
+}
+
+/// The packets between the two nodes during some requests. Those between this machine and a node port are always plain.
+fn listen(cluster: &Cluster, load: &Load) -> Capture {
+    let names = cluster.local.names();
+    Capture::during(&Netns::named(&names.switch_netns()), &format!("not host {}", names.gateway()), || load.goes_on())
+}
+
+#[derive(Debug, Clone)]
+struct Way {
+    /// `None`: this machine, which is outside of the cluster.
+    from: Option<Netns>,
+    to: SocketAddr,
+}
+
+impl Way {
+    fn connect(&self, patience: Duration) -> io::Result<TcpStream> {
+        let connect = || TcpStream::connect_timeout(&self.to, patience);
+        self.from.as_ref().map_or_else(connect, |netns| netns.within(connect))
+    }
+
+    fn open(&self) -> Connection {
+        let stream = self.connect(PATIENCE).unwrap_or_else(|error| panic!("connect to {}: {error}", self.to));
+        stream.set_read_timeout(Some(PATIENCE)).expect("a time limit");
+        let mut connection = Connection { stream, to: self.to, requests: 0 };
+        connection.assert_alive("its start");
+        connection
+    }
+}
+
+struct Connection {
+    stream: TcpStream,
+    to: SocketAddr,
+    requests: usize,
+}
+
+impl Connection {
+    fn assert_alive(&mut self, after: &str) {
+        let request = MARKER.repeat(MARKERS).into_bytes();
+        let mut answer = vec![0; request.len()];
+        self.requests += 1;
+        let echoed = self.stream.write_all(&request).and_then(|()| self.stream.read_exact(&mut answer));
+        let Connection { to, requests, .. } = self;
+        assert!(echoed.is_ok() && answer == request, "request {requests} to {to}, after {after}: {echoed:?}");
+    }
+}
+
+/// A client that opens one connection after the other, on all ways in turn. It ends at its first failure.
+struct Load {
+    /// The client ends when it alone has this counter.
+    rounds: Arc<AtomicUsize>,
+    client: JoinHandle<()>,
+}
+
+impl Load {
+    fn start(ways: &[Way]) -> Load {
+        let rounds = Arc::new(AtomicUsize::new(0));
+        let (ways, counter) = (ways.to_vec(), Arc::clone(&rounds));
+        let client = std::thread::spawn(move || {
+            while Arc::strong_count(&counter) > 1 {
+                for way in &ways {
+                    way.open();
+                    std::thread::sleep(PAUSE);
+                }
+                counter.fetch_add(1, Ordering::Relaxed);
+            }
+        });
+        Load { rounds, client }
+    }
+
+    /// Waits for some more requests on each way.
+    fn goes_on(&self) {
+        let wanted = self.rounds.load(Ordering::Relaxed) + 3;
+        wait::blocking("more requests", || {
+            assert!(!self.client.is_finished(), "a request has failed, see above");
+            if self.rounds.load(Ordering::Relaxed) >= wanted { Ok(()) } else { Err("not yet".to_owned()) }
+        });
+    }
+
+    fn stop(self) {
+        drop(self.rounds);
+        self.client.join().expect("no request fails");
+    }
+}
