@@ -16,6 +16,8 @@ use super::slot::Slot;
 const BRIDGE: &str = "switch";
 /// The name of the bridge's end of the veth pair that connects this machine.
 const HOST: &str = "host";
+/// The beginning of the name of a node's WireGuard device.
+const WIREGUARD: &str = "mpw";
 
 /// Creates the network, with `machines` network namespaces: one for each node, and one for each API server that runs
 /// apart. This machine gets the address [`Slot::gateway`] in the network. API servers without their own namespace
@@ -51,8 +53,20 @@ fn add_machine(slot: &Slot, index: usize) -> Result<(), LocalError> {
 /// after a reboot.
 pub(super) fn renew_machine(slot: &Slot, index: usize) -> Result<(), LocalError> {
     ip(&["-n", &slot.switch_netns(), "link", "delete", &slot.switch_port(index)])?;
-    ip(&["netns", "delete", &slot.netns(index)])?;
+    delete_netns(&slot.netns(index))?;
     add_machine(slot, index)
+}
+
+/// Deletes a namespace. A node's wireguard-go would keep it alive, and ends when its device is deleted.
+fn delete_netns(name: &str) -> Result<(), LocalError> {
+    let list = ["-n", name, "-brief", "link", "show", "type", "tun"];
+    let listed = process::find("ip").and_then(|program| Command::new(program).args(list).output().ok());
+    let listed = listed.map(|output| output.stdout).unwrap_or_default();
+    for device in String::from_utf8_lossy(&listed).split_whitespace().filter(|word| word.starts_with(WIREGUARD)) {
+        // An error means that wireguard-go has ended meanwhile.
+        let _ = ip(&["-n", name, "link", "delete", device]);
+    }
+    ip(&["netns", "delete", name])
 }
 
 /// Removes all existing parts of the network. Returns an error message for each part that it could not remove.
@@ -75,7 +89,7 @@ pub(super) fn remove(slot: &Slot) -> Vec<String> {
     for entry in std::fs::read_dir("/run/netns").into_iter().flatten().flatten() {
         let name = entry.file_name().to_string_lossy().into_owned();
         if (name == switch || is_numbered(&name, &prefix))
-            && let Err(error) = ip(&["netns", "delete", &name])
+            && let Err(error) = delete_netns(&name)
         {
             remains.push(error.to_string());
         }
