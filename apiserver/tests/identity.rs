@@ -5,12 +5,13 @@
 mod access;
 
 use std::{
-    net::SocketAddr,
+    net::{Ipv6Addr, SocketAddr},
     time::{Duration, SystemTime},
 };
 
 use minipod_apiserver::serve::{Config, SecureListen};
 use minipod_apiserver_pki::Settings;
+use minipod_client::daemon;
 use minipod_identity::{
     KeyAndCertificate, NODE_REMOVED,
     authority::{Authority, MONTH, Subject, signing_request},
@@ -259,6 +260,43 @@ async fn only_api_servers_get_the_key_of_the_ca() {
         let refused = KeyPeersClient::new(channel).shared_files(request).await.expect_err("no key");
         assert!(!refused.message().contains("PRIVATE KEY"));
         assert!(matches!(refused.code(), Code::NotFound | Code::PermissionDenied), "{refused}");
+    }
+}
+
+#[tokio::test]
+async fn a_token_for_a_machine_serves_only_an_api_server_and_a_client_that_knows_it() {
+    let secure = Secure::start().await;
+    let token = secure.join_token("machine", 1).await;
+    assert_eq!(daemon::examine(&token).await.expect("a valid token").daemon, "machine");
+    let of_old_client = JoinRequest { token: token.bootstrap.to_string(), dry_run: true, ..JoinRequest::default() };
+    let mut api = IdentitiesClient::new(secure.channel(&Credentials::none(secure.trust())));
+    let refused = api.join(of_old_client).await.expect_err("it would not start the node");
+    assert!(refused.message().contains("this minictl does not know"), "{refused}");
+    let refused = secure.join(&token, "a", "agent").await.map(drop).expect_err("an agent");
+    assert!(refused.message().contains("use it with `minictl join`"), "{refused}");
+
+    let [first, second] = [(); 2].map(|()| tempfile::tempdir().expect("a directory"));
+    for _ in 0..2 {
+        daemon::cluster_keys(first.path(), &token, false).await.expect("the keys, also for a second attempt");
+    }
+    let refused = daemon::cluster_keys(second.path(), &token, false).await.map(drop).expect_err("another machine");
+    assert!(refused.to_string().contains("used already"), "{refused}");
+}
+
+#[tokio::test]
+async fn the_secure_port_takes_both_families_and_sees_plain_ipv4_addresses() {
+    let secure = Secure::with_config(|config| {
+        config.secure = Some(SecureListen { address: (Ipv6Addr::UNSPECIFIED, 0).into(), or_any_port: false });
+        config.advertise = "[::1]:6443".to_owned();
+    });
+    let mut secure = secure.await;
+    secure.address.set_ip(Ipv6Addr::LOCALHOST.into());
+    let token = secure.join_token("node", 1).await;
+    let port = secure.address.port();
+    assert_eq!(token.servers[0], format!("[::1]:{port}"));
+    for (host, seen) in [("[::1]", "::1"), ("127.0.0.1", "127.0.0.1")] {
+        let token = JoinToken { servers: vec![format!("{host}:{port}")], ..token.clone() };
+        assert_eq!(daemon::examine(&token).await.expect(host).seen_address, seen);
     }
 }
 

@@ -3,6 +3,7 @@
 //! renews the certificate by itself.
 
 use std::io::ErrorKind;
+use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant, SystemTime};
 
@@ -104,10 +105,12 @@ impl DaemonLogin {
     /// # Errors
     /// As [`DaemonLogin::open`].
     pub async fn join(path: &Path, token: &JoinToken, name: &str) -> Result<(), JoinError> {
-        let (key, JoinResponse { certificate, authority, .. }) = request_certificate(path, token, name, false).await?;
+        let (key, answer) = request_certificate(path, token, name, false).await?;
+        let JoinResponse { certificate, authority, .. } = answer.response;
+        let servers = urls_like(&token.servers, &answer.server);
         write(
             path,
-            &Kubeconfig::new(&urls(token), &authority, "daemon", &KeyAndCertificate { certificate, key }).to_yaml(),
+            &Kubeconfig::new(&servers, &authority, "daemon", &KeyAndCertificate { certificate, key }).to_yaml(),
         )?;
         mark_used(path, token)
     }
@@ -225,23 +228,40 @@ pub async fn cluster_keys(
     token: &JoinToken,
     wants_member: bool,
 ) -> Result<(SharedFilesResponse, Vec<String>), JoinError> {
-    let (_, answer) = request_certificate(&dir.join("join"), token, "", wants_member).await?;
+    let answer = request_certificate(&dir.join("join"), token, "", wants_member).await?.1.response;
     let other = "the token is not for an API server; make one: minictl token create --for=apiserver";
     Ok((answer.shared.ok_or_else(|| JoinError::Refused(other.to_owned()))?, answer.store_peers))
 }
 
-/// Asks the cluster what a token is for, without using the token up. The answer has `daemon` and `no_member_reason`.
-/// Tries each API server of the token at most once.
+/// Asks the cluster what a token is for, without using the token up. The answer has `daemon`, `no_member_reason` and
+/// `seen_address`. Tries each API server of the token at most once.
 ///
 /// # Errors
 /// When the cluster refuses the token, or no API server answers.
 pub async fn examine(token: &JoinToken) -> Result<JoinResponse, JoinError> {
-    let request = JoinRequest { token: token.bootstrap.to_string(), dry_run: true, ..JoinRequest::default() };
-    ask_each(token, &request).await?.map_err(|problems| JoinError::Unreachable(problems.join("; ")))
+    let request = JoinRequest {
+        token: token.bootstrap.to_string(),
+        dry_run: true,
+        knows_machine_tokens: true,
+        ..JoinRequest::default()
+    };
+    let answer = ask_each(token, &request).await?.map_err(|problems| JoinError::Unreachable(problems.join("; ")))?;
+    Ok(answer.response)
 }
 
-fn urls(token: &JoinToken) -> Vec<String> {
-    token.servers.iter().map(|server| format!("https://{server}")).collect()
+/// The URLs of a token's `servers`, without the IP addresses of another family than `answering`. A token names a server
+/// in both families, and the machine may lack one.
+fn urls_like(servers: &[String], answering: &str) -> Vec<String> {
+    let is_ipv4 = |server: &str| server.parse::<SocketAddr>().ok().map(|address| address.is_ipv4());
+    let fits = |server: &&String| is_ipv4(server).zip(is_ipv4(answering)).is_none_or(|(own, working)| own == working);
+    servers.iter().filter(fits).map(|server| format!("https://{server}")).collect()
+}
+
+/// The answer of one API server of a token.
+struct JoinAnswer {
+    /// The server, `HOST:PORT`.
+    server: String,
+    response: JoinResponse,
 }
 
 /// Asks the API servers of the token for a certificate, and retries until one answers. Returns the certificate's
@@ -251,7 +271,7 @@ async fn request_certificate(
     token: &JoinToken,
     name: &str,
     wants_member: bool,
-) -> Result<(String, JoinResponse), JoinError> {
+) -> Result<(String, JoinAnswer), JoinError> {
     let (name, machine) = (name.to_owned(), machine_id(path)?);
     let (key, signing_request) = signing_request()?;
     let request = JoinRequest {
@@ -260,7 +280,7 @@ async fn request_certificate(
         name,
         machine,
         wants_member,
-        dry_run: false,
+        ..JoinRequest::default()
     };
     let mut pauses = Backoff::new(JOIN_BACKOFF.0, JOIN_BACKOFF.1);
     loop {
@@ -277,16 +297,17 @@ async fn request_certificate(
 fn ask_each<'a>(
     token: &'a JoinToken,
     request: &'a JoinRequest,
-) -> BoxFuture<'a, Result<Result<JoinResponse, Vec<String>>, JoinError>> {
+) -> BoxFuture<'a, Result<Result<JoinAnswer, Vec<String>>, JoinError>> {
     Box::pin(async move {
         let credentials = Credentials::none(Trust::Fingerprint(token.authority));
         let mut problems = Vec::new();
-        for server in urls(token) {
-            let channel: Channel = credentials.channel(&server, with_timeouts)?;
+        for server in &token.servers {
+            let url = format!("https://{server}");
+            let channel: Channel = credentials.channel(&url, with_timeouts)?;
             match IdentitiesClient::new(channel).join(request.clone()).await {
-                Ok(answer) => return Ok(Ok(answer.into_inner())),
+                Ok(answer) => return Ok(Ok(JoinAnswer { server: server.clone(), response: answer.into_inner() })),
                 Err(status) if is_transient(&status) => {
-                    problems.push(format!("{server}: {}", crate::error::reason(&status)))
+                    problems.push(format!("{url}: {}", crate::error::reason(&status)))
                 }
                 Err(status) => return Err(JoinError::Refused(status.message().to_owned())),
             }
@@ -352,6 +373,18 @@ mod tests {
     use std::cell::Cell;
 
     use super::*;
+
+    #[test]
+    fn a_login_names_the_servers_in_the_family_that_has_answered() {
+        let servers = ["192.0.2.1:1", "api.example:1", "192.0.2.2:1", "[2001:db8::1]:1"].map(String::from);
+        for (answering, named) in [
+            ("192.0.2.2:1", "192.0.2.1:1 api.example:1 192.0.2.2:1"),
+            ("[2001:db8::1]:1", "api.example:1 [2001:db8::1]:1"),
+            ("api.example:1", "192.0.2.1:1 api.example:1 192.0.2.2:1 [2001:db8::1]:1"),
+        ] {
+            assert_eq!(urls_like(&servers, answering).join(" ").replace("https://", ""), named);
+        }
+    }
 
     #[tokio::test]
     async fn a_step_of_the_clock_ends_the_wait() {

@@ -102,7 +102,8 @@ impl Doors {
                 () = self.sender.closed() => return,
             };
             let (stream, address) = match accepted {
-                Ok(accepted) => accepted,
+                // A port for both families shows an IPv4 client as `::ffff:A.B.C.D`.
+                Ok((stream, client)) => (stream, SocketAddr::new(client.ip().to_canonical(), client.port())),
                 Err(error) => {
                     tracing::warn!(%error, "a connection cannot be accepted");
                     tokio::time::sleep(PAUSE).await;

@@ -17,6 +17,8 @@ pub enum Daemon {
     Scheduler,
     /// Another API server.
     ApiServer,
+    /// Another API server, whose machine then becomes a node too. That server makes the token for its node.
+    Machine,
 }
 
 impl Daemon {
@@ -27,6 +29,7 @@ impl Daemon {
             "" | "node" => Some(Daemon::Node),
             "scheduler" => Some(Daemon::Scheduler),
             "apiserver" => Some(Daemon::ApiServer),
+            "machine" => Some(Daemon::Machine),
             _ => None,
         }
     }
@@ -38,7 +41,14 @@ impl Daemon {
             Daemon::Node => "node",
             Daemon::Scheduler => "scheduler",
             Daemon::ApiServer => "apiserver",
+            Daemon::Machine => "machine",
         }
+    }
+
+    /// Whether the token gives the cluster's keys to a new API server.
+    #[must_use]
+    pub fn is_api_server(self) -> bool {
+        matches!(self, Daemon::ApiServer | Daemon::Machine)
     }
 }
 

@@ -1,7 +1,7 @@
 //! The service Identities: tells who a caller is and what they may do, issues and reviews tokens, and signs
 //! certificates for machines that join.
 
-use std::{sync::Arc, time::Duration};
+use std::{net::SocketAddr, sync::Arc, time::Duration};
 
 use minipod_apiserver_auth::{
     Caller, Peer,
@@ -13,7 +13,10 @@ use minipod_apiserver_cache::{NodeIdentity, entry::CachedObject};
 use minipod_apiserver_members::Members;
 use minipod_apiserver_pki::{Pki, PkiSlot};
 use minipod_apiserver_storage::{CommitOutcome, Guard, Item, KeyWrite, error::ApiError, keys};
-use minipod_apiserver_tunnels::{servers::secure_addresses, sessions::Identity};
+use minipod_apiserver_tunnels::{
+    servers::{second_addresses, secure_addresses},
+    sessions::Identity,
+};
 use minipod_apiserver_write::chain::WriteChain;
 use minipod_component_base::grpc_service;
 use minipod_identity::{
@@ -51,6 +54,11 @@ const ATTEMPTS: usize = 20;
 /// How long a request for a pod's token waits for the signing key. A server that has just started may lack the key.
 const KEY_TIMEOUT: Duration = Duration::from_secs(1);
 
+const MACHINE_NEEDS_UPGRADE: &str = "it is for a machine that is API server and node, which this minictl does not \
+    know; install the cluster's version of minipod, or join twice, with tokens --for=apiserver and --for=node";
+const MACHINE_NEEDS_MINICTL: &str = "it is for a machine that is API server and node; use it with `minictl join`, or \
+    make one for a node: minictl token create";
+
 /// The service Identities.
 pub struct IdentitiesApi {
     /// Checks and stores writes.
@@ -68,23 +76,39 @@ impl IdentitiesApi {
         self.pki.get().ok_or_else(|| Status::unavailable("this API server does not have the cluster's CA yet"))
     }
 
-    /// The addresses of the secure ports of all API servers, this one first.
+    /// The addresses of the secure ports of all API servers, this one first. Their addresses in the other IP family
+    /// follow.
     fn servers(&self) -> Result<Vec<String>, Status> {
-        let found = secure_addresses(&self.own, &self.chain.registry.cache);
+        let mut found = secure_addresses(&self.own, &self.chain.registry.cache);
         if found.is_empty() {
             return Err(Status::failed_precondition("no API server has a secure port: --secure-listen is off"));
         }
+        let mut seconds = second_addresses(&self.own, &self.chain.registry.cache);
+        let seconds: Vec<String> = found.iter().filter_map(|address| seconds.remove(address)).collect();
+        found.extend(seconds);
         Ok(found)
     }
 
     /// Checks a join token and returns the daemon that it is for. This does not count as a use of the token.
-    async fn examine_token(&self, token: &str) -> Result<JoinResponse, Status> {
+    async fn examine_token(&self, token: &str) -> Result<Daemon, Status> {
         let token: BootstrapToken = token.parse().map_err(|error| refused(&error))?;
         let (stored, _) = self.chain.registry.storage.get(keys::join_token(&token.id)).await.map_err(ApiError::from)?;
         let (record, _) = stored.as_ref().map_or_else(Default::default, decoded);
-        let daemon = record.check(&token, self.chain.registry.now().seconds).map_err(|why| refused(&why))?;
-        let no_member_reason = self.members.growth().err().unwrap_or_default().to_owned();
-        Ok(JoinResponse { daemon: daemon.name().to_owned(), no_member_reason, ..JoinResponse::default() })
+        record.check(&token, self.chain.registry.now().seconds).map_err(|why| refused(&why))
+    }
+
+    /// Answers a request with `dryRun`, which has come from the address `seen`.
+    async fn dry_run(&self, request: &JoinRequest, seen: Option<SocketAddr>) -> Result<JoinResponse, Status> {
+        let daemon = self.examine_token(&request.token).await?;
+        if daemon == Daemon::Machine && !request.knows_machine_tokens {
+            return Err(refused(&MACHINE_NEEDS_UPGRADE));
+        }
+        Ok(JoinResponse {
+            daemon: daemon.name().to_owned(),
+            no_member_reason: self.members.growth().err().unwrap_or_default().to_owned(),
+            seen_address: seen.map(|address| address.ip().to_string()).unwrap_or_default(),
+            ..JoinResponse::default()
+        })
     }
 
     /// Records in the store that a machine uses the join token. Returns the daemon that the token is for, and the
@@ -106,7 +130,9 @@ impl IdentitiesApi {
             let mut writes = vec![KeyWrite::Put(key.clone(), record.encode_to_vec())];
             let certificate = match daemon {
                 Daemon::Scheduler => signing.for_daemon(SCHEDULER, "", YEAR)?,
-                Daemon::ApiServer => signing.for_daemon("system:apiserver", MASTERS, YEAR)?,
+                // Only an agent sends a name, and an agent must not get the rights of an API server.
+                Daemon::Machine if !request.name.is_empty() => return Err(refused(&MACHINE_NEEDS_MINICTL)),
+                Daemon::ApiServer | Daemon::Machine => signing.for_daemon("system:apiserver", MASTERS, YEAR)?,
                 Daemon::Node => {
                     let (mut identity, unchanged) = self.claim_node(request, !changed).await?;
                     let (pem, parsed) = signing.for_node(&request.name, &identity)?;
@@ -266,7 +292,7 @@ impl IdentitiesApi {
         let CreateJoinTokenRequest { daemon, valid_seconds, uses } = request.into_inner();
         let wrong = |text: String| Status::invalid_argument(text);
         let daemon = Daemon::parse(&daemon)
-            .ok_or_else(|| wrong(format!("daemon: {daemon:?}, want node, scheduler or apiserver")))?;
+            .ok_or_else(|| wrong(format!("daemon: {daemon:?}, want node, scheduler, apiserver or machine")))?;
         if !(0..=LONGEST_S).contains(&valid_seconds) {
             return Err(wrong(format!("validSeconds: {valid_seconds}, want 0 to {LONGEST_S}; 0 is one day")));
         }
@@ -325,22 +351,23 @@ impl IdentitiesApi {
     }
 
     async fn join(&self, request: Request<JoinRequest>) -> Result<Response<JoinResponse>, Status> {
+        let seen = request.extensions().get::<Peer>().and_then(|peer| peer.address);
         let request = request.into_inner();
         if request.dry_run {
-            return self.examine_token(&request.token).await.map(Response::new);
+            return self.dry_run(&request, seen).await.map(Response::new);
         }
         // These checks come first, so that a request that cannot succeed does not use up the token.
         let pki = self.pki()?;
         let mut growth = None;
         if request.wants_member {
-            if self.examine_token(&request.token).await?.daemon != Daemon::ApiServer.name() {
+            if !self.examine_token(&request.token).await?.is_api_server() {
                 return Err(refused(&"it is not for an API server; make one: minictl token create --for=apiserver"));
             }
             growth = Some(self.members.growth().map_err(Status::failed_precondition)?);
         }
         let signing = Signing { authority: &pki.authority, request: &request.signing_request };
         let (daemon, certificate) = self.use_token(&request, &signing).await?;
-        let shared = (daemon == Daemon::ApiServer).then(|| self.pki.shared());
+        let shared = daemon.is_api_server().then(|| self.pki.shared());
         let store_peers = match growth {
             Some(growth) => growth.admit(&pki.shared.authority_key).await.map_err(|error| {
                 Status::failed_precondition(format!("the API server at {}: {error}", self.own.secure))

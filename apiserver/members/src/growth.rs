@@ -11,6 +11,7 @@ use std::{
     time::Duration,
 };
 
+use minipod_component_base::ip;
 use minipod_fs::replace::{Fsync, ReadableBy, replace};
 use minipod_identity::members;
 use minipod_proto::v1::store_peers_server::StorePeersServer;
@@ -154,7 +155,7 @@ impl Seat {
     /// # Errors
     /// When one of these steps fails.
     pub async fn take(&self, cluster_key: &str) -> Result<TcpListener, GrowthError> {
-        let listener = TcpListener::bind(self.listen).await;
+        let listener = ip::listen(self.listen);
         let listener = listener.map_err(|source| GrowthError::Listen { address: self.listen, source })?;
         let host = host_and_port(&self.record.url).map_or("", |(host, _)| host);
         let issued = members::issue(cluster_key, host);

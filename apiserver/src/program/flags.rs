@@ -12,6 +12,7 @@ use minipod_apiserver_auth::{audit::AuditArgs, door::PlainRule, oidc::OidcArgs};
 use minipod_apiserver_cache::Limits;
 use minipod_apiserver_pki as pki;
 use minipod_apiserver_storage::{DEFAULT_MAX_OPS, EMBEDDED_MAX_OPS};
+use minipod_component_base::ip;
 use minipod_proto::quantity::Quantity;
 use minipod_store::{
     members::{Members, host_and_port, parse_members},
@@ -52,8 +53,8 @@ pub struct Args {
     #[arg(long, env = "MINIPOD_NAME")]
     name: Option<String>,
     /// The address on which this member serves the other members. With --peers, the default is this member's first URL
-    /// there, or all addresses if that URL has a host name. Without --peers, it is port 7660 at the IP address of the
-    /// secure port, and opens only when a second API server joins.
+    /// there, or all IPv4 addresses if that URL has a host name. Without --peers, it is port 7660 at the IP address of
+    /// the secure port, and opens only when a second API server joins.
     #[arg(long, env = "MINIPOD_PEER_LISTEN", value_parser = address)]
     peer_listen: Option<SocketAddr>,
     /// PEM file with the certificate that this member shows to the other members. `minipod-store certs` makes this
@@ -98,8 +99,8 @@ pub struct Args {
     #[arg(long, env = "MINIPOD_LOCAL_PORT", value_name = "PORT", default_value_t = 7650)]
     local_port: u16,
     /// The address of the secure port, which speaks TLS and needs a login, or off. Without this flag it is port 6443 at
-    /// the IP address of --listen, or at all addresses without --listen. If that port is in use, the server takes a
-    /// free one.
+    /// the IP address of --listen, or at all IPv4 and IPv6 addresses without --listen. If that port is in use, the
+    /// server takes a free one.
     #[arg(long, env = "MINIPOD_SECURE_LISTEN", value_parser = port)]
     secure_listen: Option<Port>,
     /// PEM file with the certificate of the cluster's CA. Without this flag, the first API server makes a CA in the
@@ -122,7 +123,7 @@ pub struct Args {
     tls_san: Vec<String>,
     /// The address at which clients and other API servers reach this server, if it is not the listen address:
     /// HOST:PORT.
-    #[arg(long, env = "MINIPOD_ADVERTISE", default_value = "")]
+    #[arg(long, env = "MINIPOD_ADVERTISE", default_value = "", value_parser = advertised)]
     advertise: String,
     /// Write the port of the API to this file when the server listens.
     #[arg(long, env = "MINIPOD_PORT_FILE")]
@@ -209,7 +210,7 @@ impl Args {
     fn secure(&self) -> Option<SecureListen> {
         let default_ip = match self.listen {
             Some(Port::At(address)) => address.ip(),
-            None | Some(Port::Off) => IpAddr::from([0, 0, 0, 0]),
+            None | Some(Port::Off) => ip::any_address(),
         };
         match self.secure_listen {
             None => Some(SecureListen { address: SocketAddr::new(default_ip, DEFAULT_SECURE_PORT), or_any_port: true }),
@@ -321,6 +322,14 @@ fn address(text: &str) -> Result<SocketAddr, String> {
     })
 }
 
+/// Without brackets, the last group of an IPv6 address would count as the port.
+fn advertised(text: &str) -> Result<String, String> {
+    if text.matches(':').count() > 1 && text.parse::<SocketAddr>().is_err() {
+        return Err(format!("{text:?} is not HOST:PORT; write it like 192.0.2.1:6443 or [2001:db8::1]:6443"));
+    }
+    Ok(text.to_owned())
+}
+
 fn quota(text: &str) -> Result<u64, String> {
     let wrong = || format!("{text:?} is no size; write it like 512Mi, 2Gi or 8Gi, 0 for no limit");
     let quantity: Quantity = text.parse().map_err(|_| wrong())?;
@@ -377,6 +386,16 @@ mod tests {
         }
         let said = listen_of(&members, "d").expect_err("unknown").to_string();
         assert_eq!(said, "--name d: --peers has no such member, only a, b, c");
+    }
+
+    #[test]
+    fn an_advertised_ipv6_address_needs_brackets_and_a_port() {
+        for good in ["", "api-1:6443", "192.0.2.1:6443", "[2001:db8::1]:6443"] {
+            assert_eq!(advertised(good).as_deref(), Ok(good));
+        }
+        for bad in ["2001:db8::1", "2001:db8::1:6443", "[2001:db8::1]", "https://api-1:6443"] {
+            assert!(advertised(bad).expect_err(bad).contains("[2001:db8::1]:6443"), "{bad}");
+        }
     }
 
     #[test]

@@ -1,22 +1,26 @@
 //! Finds the addresses at which clients and other API servers reach this server. Other API servers need an address to
 //! *relay* requests: they pass a request for a node to the server that the node's agent is connected to.
 
-use std::net::{IpAddr, Ipv4Addr, SocketAddr, UdpSocket};
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 
 use minipod_apiserver_auth::door::PlainRule;
 use minipod_apiserver_tunnels::sessions::Identity;
+use minipod_component_base::ip;
 use minipod_store::peer::tls::{PeerTls, check_urls};
 
 use super::{Config, StartError, StoreAt};
 
 /// The identity of this server, and its certificates for other API servers. A server with a replicated embedded store
-/// receives relayed requests at the store's peer address, and any other server at the address of the API.
+/// receives relayed requests at the store's peer address, and any other server at the address of the API. `bound` is
+/// the address of the secure port.
 pub fn identity(
     config: &Config,
     plain: Option<SocketAddr>,
-    secure: Option<SocketAddr>,
+    bound: Option<SocketAddr>,
 ) -> Result<(Identity, Option<PeerTls>), StartError> {
-    let secure = secure.map(|bound| secure_address(&config.advertise, bound)).unwrap_or_default();
+    let of_machine = ip::default_addresses();
+    let secure = bound.map(|bound| secure_address(&config.advertise, bound, &of_machine)).unwrap_or_default();
+    let second = bound.and_then(|bound| second_address(&secure, bound, &of_machine)).unwrap_or_default();
     let address = match plain {
         _ if !config.advertise.is_empty() => config.advertise.clone(),
         Some(plain) => plain.to_string(),
@@ -24,6 +28,7 @@ pub fn identity(
     };
     let named = |relay| Identity {
         secure: secure.clone(),
+        second: second.clone(),
         flags: config.compared_flags(),
         ..Identity::new(address.clone(), relay)
     };
@@ -49,24 +54,57 @@ pub fn identity(
 }
 
 /// The address at which others reach the secure port: the host of `--advertise`, or else an address of this machine.
-fn secure_address(advertise: &str, bound: SocketAddr) -> String {
+/// `of_machine` are the addresses of its default routes.
+fn secure_address(advertise: &str, bound: SocketAddr, of_machine: &[IpAddr]) -> String {
     if let Some((host, _)) = advertise.rsplit_once(':') {
         return format!("{host}:{}", bound.port());
     }
     if !bound.ip().is_unspecified() {
         return bound.to_string();
     }
-    let address = default_address().unwrap_or_else(|| {
-        tracing::warn!("this machine has no default route, so others cannot find this server; set MINIPOD_ADVERTISE");
-        Ipv4Addr::LOCALHOST.into()
-    });
+    // `0.0.0.0` takes only IPv4, and `::` both families.
+    let address =
+        of_machine.iter().copied().find(|address| address.is_ipv4() || bound.is_ipv6()).unwrap_or_else(|| {
+            tracing::warn!(
+                "this machine has no default route, so others cannot find this server; set MINIPOD_ADVERTISE"
+            );
+            Ipv4Addr::LOCALHOST.into()
+        });
     SocketAddr::new(address, bound.port()).to_string()
 }
 
-/// The source address that this machine uses to reach other machines. Connecting a UDP socket makes the kernel choose
-/// the address from its routes, and sends no packet. 192.0.2.1 is reserved for documentation (RFC 5737).
-pub(super) fn default_address() -> Option<IpAddr> {
-    let socket = UdpSocket::bind((Ipv4Addr::UNSPECIFIED, 0)).ok()?;
-    socket.connect((Ipv4Addr::new(192, 0, 2, 1), 9)).ok()?;
-    socket.local_addr().ok().map(|address| address.ip())
+/// The address of the secure port for machines that lack the IP family of the address `first`. A host name can have
+/// both families itself.
+fn second_address(first: &str, bound: SocketAddr, of_machine: &[IpAddr]) -> Option<String> {
+    let first = first.parse::<SocketAddr>().ok().filter(|_| bound.ip() == Ipv6Addr::UNSPECIFIED)?;
+    let other = of_machine.iter().find(|address| address.is_ipv4() != first.is_ipv4())?;
+    Some(SocketAddr::new(*other, bound.port()).to_string())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_server_names_an_address_of_each_family_that_it_listens_to() {
+        let both = "192.0.2.1 2001:db8::1";
+        for (advertise, bound, of_machine, first, second) in [
+            ("", "[::]:7", both, "192.0.2.1:7", Some("[2001:db8::1]:7")),
+            ("", "[::]:7", "192.0.2.1", "192.0.2.1:7", None),
+            ("", "[::]:7", "2001:db8::1", "[2001:db8::1]:7", None),
+            ("", "[::]:7", "", "127.0.0.1:7", None),
+            ("", "0.0.0.0:7", both, "192.0.2.1:7", None),
+            ("", "0.0.0.0:7", "2001:db8::1", "127.0.0.1:7", None),
+            ("", "[2001:db8::2]:7", both, "[2001:db8::2]:7", None),
+            ("198.51.100.1:6443", "[::]:7", both, "198.51.100.1:7", Some("[2001:db8::1]:7")),
+            ("[2001:db8::2]:6443", "[::]:7", both, "[2001:db8::2]:7", Some("192.0.2.1:7")),
+            ("api.example:6443", "[::]:7", both, "api.example:7", None),
+        ] {
+            let addresses: Vec<IpAddr> = of_machine.split_whitespace().map(|text| text.parse().expect(text)).collect();
+            let bound = bound.parse().expect(bound);
+            let case = format!("{advertise:?} at {bound} with {of_machine:?}");
+            assert_eq!(secure_address(advertise, bound, &addresses), first, "{case}");
+            assert_eq!(second_address(first, bound, &addresses).as_deref(), second, "{case}");
+        }
+    }
 }

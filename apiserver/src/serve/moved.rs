@@ -1,16 +1,14 @@
 //! Notices that this machine has lost the address at which others know its API server, and logs the remedy.
 
-use std::{
-    net::{IpAddr, UdpSocket},
-    time::Duration,
-};
+use std::time::Duration;
 
 use minipod_apiserver_members::growth;
 use minipod_apiserver_tunnels::sessions::Identity;
+use minipod_component_base::ip;
 use minipod_identity::kubeconfig::Kubeconfig;
 use minipod_store::members::host_and_port;
 
-use super::{Config, StoreAt, advertise::default_address};
+use super::{Config, StoreAt};
 
 /// Interval of the checks. Each check logs again, so that the remedy is among the last lines of the log.
 const CHECK_EVERY: Duration = Duration::from_secs(20);
@@ -26,10 +24,10 @@ pub(super) fn new_host(url: &str, advertise: &str) -> Option<String> {
     let (host, _) = host_and_port(url)?;
     let advertised = advertise.rsplit_once(':').map(|(host, _)| host.trim_matches(['[', ']']));
     // An advertised address may belong to a router. A host name may follow the machine.
-    if advertised == Some(host) || UdpSocket::bind((host.parse::<IpAddr>().ok()?, 0)).is_ok() {
+    if advertised == Some(host) || ip::is_own(host.parse().ok()?) {
         return None;
     }
-    let of_machine = || default_address().map_or_else(|| "no address".to_owned(), |address| address.to_string());
+    let of_machine = || ip::default_addresses().first().map_or_else(|| "no address".to_owned(), ToString::to_string);
     Some(advertised.map_or_else(of_machine, str::to_owned))
 }
 

@@ -6,11 +6,8 @@ use std::{io, net::SocketAddr};
 use futures_util::future::OptionFuture;
 use minipod_apiserver_auth::door::{Connection, Door, Doors, PlainRule};
 use minipod_apiserver_pki::PkiSlot;
-use minipod_component_base::shutdown::Shutdown;
-use tokio::{
-    net::{TcpListener, TcpSocket},
-    sync::mpsc,
-};
+use minipod_component_base::{ip, shutdown::Shutdown};
+use tokio::{net::TcpListener, sync::mpsc};
 
 use super::{Config, SecureListen, StartError, early::EarlyDoor};
 use crate::tasks;
@@ -83,18 +80,8 @@ impl Ports {
     }
 }
 
-/// Maximum number of connections that wait to be accepted. All nodes connect while a server starts, and a node that
-/// finds the queue full loses seconds. The kernel's `net.core.somaxconn` may lower the number.
-const BACKLOG: u32 = 8_192;
-
 fn bind(address: SocketAddr) -> Result<TcpListener, StartError> {
-    let listen = || {
-        let socket = if address.is_ipv4() { TcpSocket::new_v4() } else { TcpSocket::new_v6() }?;
-        socket.set_reuseaddr(true)?;
-        socket.bind(address)?;
-        socket.listen(BACKLOG)
-    };
-    listen().map_err(|source| StartError::Listen { address, source })
+    ip::listen(address).map_err(|source| StartError::Listen { address, source })
 }
 
 fn bind_secure(wanted: SecureListen) -> Result<TcpListener, StartError> {

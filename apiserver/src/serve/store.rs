@@ -1,10 +1,6 @@
 //! Opens the store: connects to an etcd, or opens an embedded store and serves it to its other members and clients.
 
-use std::{
-    net::{IpAddr, SocketAddr},
-    path::Path,
-    sync::Arc,
-};
+use std::{net::SocketAddr, path::Path, sync::Arc};
 
 use minipod_apiserver_members::{
     Members,
@@ -17,7 +13,7 @@ use minipod_apiserver_tunnels::{
     relay::{Dialer, RelayApi},
     sessions::Identity,
 };
-use minipod_component_base::metrics::Registry as Metrics;
+use minipod_component_base::{ip, metrics::Registry as Metrics};
 use minipod_proto::v1::{
     key_peers_server::KeyPeersServer, relays_server::RelaysServer, store_peers_server::StorePeersServer,
 };
@@ -107,15 +103,16 @@ async fn open_growing(
 }
 
 /// The name and the addresses that this server has as a joined member. If `record` already has a name and a URL, they
-/// stay unchanged, because the other members know them. Only a member without others follows its machine to a new
-/// address.
+/// stay unchanged, because the other members know them. Only a member without others follows its machine, or
+/// `--advertise`, to a new address.
 fn seat(dir: &Path, mut record: MemberRecord, config: &Config, identity: &Identity) -> Seat {
-    let own_ip = config.secure.map_or(IpAddr::from([0, 0, 0, 0]), |secure| secure.address.ip());
+    let own_ip = config.secure.map_or_else(ip::any_address, |secure| secure.address.ip());
     let port = host_and_port(&record.url).map_or(DEFAULT_PEER_PORT, |(_, port)| port);
     let listen = config.member.listen.unwrap_or(SocketAddr::new(own_ip, port));
     let api = if identity.secure.is_empty() { &identity.address } else { &identity.secure };
     let is_alone = growth::noted_others(dir).is_some_and(|others| others.is_empty());
-    if record.url.is_empty() || (is_alone && moved::new_host(&record.url, &config.advertise).is_some()) {
+    let follows = || !config.advertise.is_empty() || moved::new_host(&record.url, &config.advertise).is_some();
+    if record.url.is_empty() || (is_alone && follows()) {
         let has_own_address = !listen.ip().is_unspecified() && config.advertise.is_empty();
         let host = api.rsplit_once(':').map_or("", |(host, _)| host);
         record.url =

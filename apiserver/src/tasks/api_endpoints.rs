@@ -19,7 +19,7 @@ use minipod_api_types::{
 use minipod_apiserver_cache::{Filter, entry::CachedObject};
 use minipod_apiserver_nodes::control_plane;
 use minipod_apiserver_storage::error::ApiError;
-use minipod_apiserver_tunnels::sessions::Sessions;
+use minipod_apiserver_tunnels::{servers::second_addresses, sessions::Sessions};
 use minipod_apiserver_write::{
     chain::WriteChain,
     registry::{Registry, Verdict, addresses::API_SERVICE},
@@ -75,7 +75,10 @@ impl Controller for ApiEndpointController {
     async fn reconcile(&self, (): &(), _: Option<String>) -> Result<TaskOutcome, ApiError> {
         self.chain.registry.catch_up().await?;
         let servers = self.sessions.running_servers();
-        let written = write_endpoints(&self.chain, &resolve(&servers).await).await;
+        // The Service has only IPv4, which a server with an advertised IPv6 address may have too.
+        let seconds = second_addresses(self.sessions.identity(), &self.chain.registry.cache);
+        let all = Vec::from_iter(servers.iter().chain(servers.iter().filter_map(|first| seconds.get(first))).cloned());
+        let written = write_endpoints(&self.chain, &resolve(&all).await).await;
         match written.and(label_nodes(&self.chain.registry, &servers).await) {
             // Another attempt would get the same answer.
             Err(error @ (ApiError::Invalid(_) | ApiError::Forbidden(_))) => {

@@ -4,6 +4,7 @@
 use std::{
     future::Future,
     io,
+    net::{IpAddr, Ipv4Addr, UdpSocket},
     pin::Pin,
     sync::Arc,
     task::{Context, Poll},
@@ -19,6 +20,15 @@ use tonic::{
 };
 
 use crate::proxy::Proxy;
+
+/// The file with the IP address at which others reach this machine, if `minictl init` or `minictl join` was given one.
+pub const OWN_ADDRESS_FILE: &str = "/etc/minipod/address";
+
+/// The address in [`OWN_ADDRESS_FILE`].
+#[must_use]
+pub fn own_address() -> Option<IpAddr> {
+    std::fs::read_to_string(OWN_ADDRESS_FILE).ok()?.trim().parse().ok()
+}
 
 /// Makes a channel to an `https://` address. The channel connects when the first call is made. `set_up` sets the
 /// endpoint's timeouts and HTTP/2 window sizes. `server_name` is the name in the server's certificate, if that name
@@ -104,13 +114,24 @@ impl Service<Uri> for Connector {
             let name = ServerName::try_from(name).map_err(io::Error::other)?;
             let stream = match proxy {
                 Some(proxy) => proxy.connect(uri).await?,
-                None => TcpStream::connect((host, uri.port_u16().unwrap_or(443))).await?,
+                None => connect(&host, uri.port_u16().unwrap_or(443), own_address()).await?,
             };
             stream.set_nodelay(true)?;
             let connected = TlsConnector::from(config).connect(name, stream).await;
             connected.map(TokioIo::new).map_err(with_advice)
         })
     }
+}
+
+/// Behind 1:1 NAT, the address `own` belongs to a router, which may not send a machine's packets back to that machine.
+/// So a server of this machine is reached by loopback. Other ports of the router may lead to other machines.
+async fn connect(host: &str, port: u16, own: Option<IpAddr>) -> io::Result<TcpStream> {
+    if own.is_some_and(|own| host.parse() == Ok(own) && UdpSocket::bind((own, 0)).is_err())
+        && let Ok(stream) = TcpStream::connect((Ipv4Addr::LOCALHOST, port)).await
+    {
+        return Ok(stream);
+    }
+    TcpStream::connect((host, port)).await
 }
 
 const NO_TLS_MESSAGE: &str = "the server does not speak TLS at this port: use http://, or the port of --secure-listen";
