@@ -4,13 +4,15 @@ set -eu
 
 usage() {
     cat <<'END'
-usage: install.sh [--from SOURCE] [--archive] [--init | TOKEN]
+usage: install.sh [--from SOURCE] [--archive] [--init [--no-encryption] | TOKEN] [--address IP]
 
   --from SOURCE  a folder or a URL with the files of a release, or one of its .deb and .tar.gz files
                  [default: the folder of this script]
   --archive      unpack the .tar.gz into /usr/local, also on a machine with apt-get
   --init         begin a cluster on this machine, as `minictl init` does
   TOKEN          join a cluster, as `minictl join TOKEN` does
+
+`minictl init --help` explains --no-encryption and --address.
 END
 }
 
@@ -77,7 +79,7 @@ install_archive() {
 }
 
 main() {
-    from=$(dirname -- "$0") kind='' file='' action='' token=''
+    from=$(dirname -- "$0") kind='' file='' action='' token='' address='' plain=''
     while [ $# -gt 0 ]; do
         case $1 in
         --from=*) from=${1#--from=} ;;
@@ -86,6 +88,13 @@ main() {
             from=$2
             shift
             ;;
+        --address=?*) address=$1 ;;
+        --address)
+            [ $# -gt 1 ] || fail "--address needs an IP address"
+            address=--address=$2
+            shift
+            ;;
+        --no-encryption) plain=$1 ;;
         --archive) kind=tar.gz ;;
         -h | --help) usage && exit ;;
         --init | ??????.*:*@*)
@@ -96,6 +105,8 @@ main() {
         esac
         shift
     done
+    [ -z "$address" ] || [ -n "$action" ] || fail "--address needs --init or a token"
+    [ -z "$plain" ] || [ "$action" = init ] || fail "--no-encryption needs --init"
     [ "$(id -u)" = 0 ] || fail "this needs root; run it with sudo"
     case $from in
     *.deb | *.tar.gz) file=$(basename -- "$from") from=$(dirname -- "$from") ;;
@@ -118,8 +129,8 @@ main() {
 
     "$minictl" version --client
     case $action in
-    init) "$minictl" init ;;
-    join) "$minictl" join "$token" ;;
+    init) "$minictl" init ${address:+"$address"} ${plain:+"$plain"} ;;
+    join) "$minictl" join "$token" ${address:+"$address"} ;;
     *)
         if [ -n "$had_minipod" ]; then
             echo "minipod is upgraded, and its running services are restarted; next: \`minictl check\`"

@@ -9,7 +9,7 @@ use crate::error::CliError;
 use crate::view::text;
 
 /// The default port of an API server.
-const SECURE_PORT: u16 = 6443;
+pub const SECURE_PORT: u16 = 6443;
 
 /// The fate of a member whose API server stops.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

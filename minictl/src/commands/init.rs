@@ -3,18 +3,20 @@
 use std::path::{Path, PathBuf};
 
 use clap::Args;
-use minipod_client::Client;
 use minipod_client::daemon::JoinError;
+use minipod_client::{Client, Query};
 use minipod_identity::join::{JoinToken, TokenError};
-use minipod_proto::v1::CreateJoinTokenRequest;
+use minipod_proto::Resource;
+use minipod_proto::v1::{CreateJoinTokenRequest, Node};
 
-use super::join::{MachineArgs, join_as_node, node_login, node_name, own_server};
+use super::join::{MachineArgs, join_as_node, node_login, node_name, own_server, saved_node_name};
+use super::network::{self, EncryptOutcome};
 use super::store;
 use crate::console::{print, print_stderr, print_warning};
 use crate::error::CliError;
 use crate::services::options::OptionsFile;
 use crate::services::store_dir::StoreDir;
-use crate::services::{Service, clock};
+use crate::services::{Service, address, clock, new_cluster};
 
 /// Lifetime of the join token with which this machine's own node joins, in seconds.
 const TOKEN_SECONDS: i64 = 600;
@@ -37,6 +39,9 @@ pub struct InitArgs {
     /// Start only the API server and the scheduler, and run no pods on this machine.
     #[arg(long, conflicts_with = "kubelet_port")]
     no_node: bool,
+    /// Leave the packets between the nodes of a new cluster plain. `minictl network encrypt` changes that later.
+    #[arg(long, conflicts_with = "restore")]
+    no_encryption: bool,
     /// Begin with this file of `store snapshot` or `backup fetch`. A store that this machine has is set aside. Stop all
     /// other API servers of the cluster first. If the data of claims is lost too, use `backup recover`.
     #[arg(long, value_name = "FILE")]
@@ -67,18 +72,26 @@ pub async fn run(options: &InitArgs) -> Result<(), CliError> {
             "to add an API server to that cluster: minictl join TOKEN; to leave it: minictl uninstall",
         ));
     }
+    if options.no_encryption {
+        new_cluster::finish()?;
+    } else if StoreDir::of(&server_options).is_unused() && server_options.get("MINIPOD_APISERVER_JOIN").is_none() {
+        new_cluster::begin()?;
+    }
     let client = start_server(&mut server_options, &options.machine).await?;
     Service::Scheduler.start()?;
     print(&format!("the API server runs at {}; its administrator's login is {}\n", client.servers(), login.display()))?;
     if client.servers().starts_with("https://127.") {
         print_warning!(
-            "other machines cannot join, because the API server has a loopback address. A machine without a \
-             default route needs MINIPOD_ADVERTISE=ADDRESS:6443 in /etc/minipod/apiserver.env; then run `minictl \
-             init` again"
+            "other machines cannot join, because the API server has a loopback address. On a machine without a \
+             default route, run: minictl init --address IP"
         );
     }
     if !options.no_node {
         join_own_node(&client, &options.machine).await?;
+    }
+    if new_cluster::is_unfinished() {
+        encrypt_new_cluster(&client, &server_options).await?;
+        new_cluster::finish()?;
     }
     if options.restore.is_some() || address_before.is_some_and(|before| before != client.servers()) {
         print_stderr!("machines that do not know this address must join again, and so must all other API servers:");
@@ -88,11 +101,41 @@ pub async fn run(options: &InitArgs) -> Result<(), CliError> {
     print(NEXT_STEPS)
 }
 
+/// Turns the encryption on, if this machine's node can encrypt.
+async fn encrypt_new_cluster(client: &Client, server_options: &OptionsFile) -> Result<(), CliError> {
+    // An etcd, or the other members of a fixed list, may have a cluster that is older than this machine.
+    if !server_options.has_embedded_store() || server_options.get("MINIPOD_PEERS").is_some() {
+        let own = saved_node_name(&OptionsFile::read(Service::Agent)?);
+        if client.list::<Node>(&Query::all()).await?.items.iter().any(|node| Some(node.name()) != own.as_deref()) {
+            return Ok(());
+        }
+    }
+    match network::turn_on(client).await {
+        Ok(EncryptOutcome::On) => Ok(()),
+        Ok(EncryptOutcome::NoWireGuard(why)) => {
+            print_warning!("the network between the nodes is not encrypted: {why}");
+            print_stderr!("when that is mended: minictl network encrypt");
+            Ok(())
+        }
+        Err(error) => {
+            print_stderr!(
+                "the cluster runs; `minictl init` tries its encryption again, unless you add --no-encryption"
+            );
+            Err(error)
+        }
+    }
+}
+
 /// Starts the API server, and waits until it answers.
 pub async fn start_server(server_options: &mut OptionsFile, machine: &MachineArgs) -> Result<Client, CliError> {
     let login = StoreDir::of(server_options).admin_login();
     if let Some(name) = &machine.name {
         server_options.set("MINIPOD_NAME", name);
+        server_options.save()?;
+    }
+    address::save(machine.address)?;
+    if let Some(address) = address::chosen(machine.address) {
+        address::advertise(server_options, address);
         server_options.save()?;
     }
     Service::ApiServer.start()?;
@@ -126,6 +169,7 @@ pub fn restore(snapshot: &Path, server_options: &mut OptionsFile) -> Result<(), 
     // A damaged backup must not stop a server that works.
     minipod_store::tool::verify_saved(snapshot)?;
     Service::ApiServer.stop()?;
+    new_cluster::finish()?;
     let dir = StoreDir::of(server_options);
     dir.set_aside(store::has_keys(snapshot))?;
     store::restore_alone(snapshot, &dir.0)?;

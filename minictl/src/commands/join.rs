@@ -1,24 +1,24 @@
-//! `join`: makes this machine a part of a cluster. The token says which part: a node, an API server or a scheduler.
+//! `join`: makes this machine a part of a cluster. The token says which part: a node, an API server, both, or a
+//! scheduler. [`super::join_server`] has the steps for an API server.
 
+use std::net::IpAddr;
 use std::path::{Path, PathBuf};
 
 use clap::Args;
 use minipod_client::Client;
 use minipod_client::daemon::{self, DaemonLogin};
-use minipod_identity::cluster_keys::AUTHORITY_CERTIFICATE;
 use minipod_identity::join::JoinToken;
-use minipod_identity::tls::fingerprint;
 use minipod_proto::Kind;
 use minipod_proto::node_pages::KUBELET_PORT;
 use minipod_proto::v1::Node;
 
+use super::join_server::{join_as_machine, join_as_server};
+use super::network;
 use crate::connection::{self, ConnectionArgs};
 use crate::console::print;
 use crate::error::CliError;
-use crate::members;
 use crate::services::options::OptionsFile;
-use crate::services::store_dir::StoreDir;
-use crate::services::{DATA_DIR, Service, clock};
+use crate::services::{DATA_DIR, Service, address, clock};
 
 const HOST_NAME: &str = "/proc/sys/kernel/hostname";
 
@@ -34,11 +34,15 @@ pub struct JoinArgs {
 }
 
 /// The options that `join` and `init` have in common.
-#[derive(Debug, Args)]
+#[derive(Debug, Clone, Args)]
 pub struct MachineArgs {
     /// The name of the node or of the store's member [default: the host name].
     #[arg(long, value_name = "NAME", value_parser = machine_name)]
     pub name: Option<String>,
+    /// The IPv4 or IPv6 address at which other machines reach this one. Behind a cloud's NAT, it is the public address.
+    /// Later runs keep it [default: an address of this machine].
+    #[arg(long, value_name = "IP", value_parser = address::parse)]
+    pub address: Option<IpAddr>,
     /// Let the node's service serve the kubelet's metrics at port 10250, for monitoring that asks nodes directly.
     #[arg(long)]
     pub kubelet_port: bool,
@@ -55,10 +59,16 @@ pub async fn run(options: &JoinArgs) -> Result<(), CliError> {
     clock::require_set()?;
     let examined = daemon::examine(token).await?;
     match (examined.daemon.as_str(), data_dir) {
-        ("node", None) if Service::Agent.is_installed() => join_as_node(token, machine).await.map(drop),
+        ("node", None) if Service::Agent.is_installed() => report_paths(&join_as_node(token, machine).await?).await,
+        ("machine", None) => report_paths(&join_as_machine(token, machine, &examined).await?).await,
         _ if machine.kubelet_port => Err(CliError::usage(
             "--kubelet-port: this command starts no service of a node",
             format!("leave it out; an agent opens the port with --kubelet-listen=0.0.0.0:{KUBELET_PORT}"),
+        )),
+        ("apiserver", None) => join_as_server(token, machine, &examined).await.map(drop),
+        _ if machine.address.is_some() => Err(CliError::usage(
+            "--address: this command starts no service of a node or of an API server",
+            "leave it out; an agent takes its address with --node-ip",
         )),
         ("node", dir) => {
             let (name, login) = (
@@ -71,7 +81,6 @@ pub async fn run(options: &JoinArgs) -> Result<(), CliError> {
                 login.display()
             ))
         }
-        ("apiserver", None) => join_as_server(token, machine, examined.no_member_reason).await,
         ("scheduler", None) => join_as_scheduler(token).await,
         (other, _) => {
             Err(CliError::usage(format!("the token is for {other:?}"), "--data-dir needs a token for a node"))
@@ -79,7 +88,14 @@ pub async fn run(options: &JoinArgs) -> Result<(), CliError> {
     }
 }
 
-fn name_or_host(name: Option<String>) -> Result<String, CliError> {
+/// Broken paths are only warnings: the node has joined, and scripts rely on the exit code for that.
+async fn report_paths(node: &str) -> Result<(), CliError> {
+    let client = client_at(&node_login(&OptionsFile::read(Service::Agent)?), &[])?;
+    network::report_paths(&client, node).await
+}
+
+/// The name, or else the host name.
+pub fn name_or_host(name: Option<String>) -> Result<String, CliError> {
     let host = || std::fs::read_to_string(HOST_NAME).map_err(CliError::file("read", HOST_NAME));
     name.map_or_else(|| Ok(host()?.trim().to_lowercase()), Ok)
 }
@@ -91,15 +107,27 @@ fn valid_name_or_host(name: Option<String>) -> Result<String, CliError> {
     })
 }
 
-/// The name that this machine's node has or will get.
+/// The name that the agent with these options has been given.
+pub fn saved_node_name(options: &OptionsFile) -> Option<String> {
+    options.flag("--name").or_else(|| options.get("MINIPOD_NODE_NAME"))
+}
+
+/// The name that this machine's node has or will get. Fails if `machine` contradicts the agent's flags.
 pub fn node_name(machine: &MachineArgs) -> Result<String, CliError> {
     let options = OptionsFile::read(Service::Agent)?;
-    let of_flags = options.flag("--name");
-    if let Some((flag, wanted)) = of_flags.as_ref().zip(machine.name.as_ref()).filter(|(flag, wanted)| flag != wanted) {
+    if let Some((flag, wanted)) = options.flag("--node-ip").zip(machine.address)
+        && flag.parse() != Ok(wanted)
+    {
+        let message = format!("--address {wanted}: MINIPOD_FLAGS in /etc/minipod/nodeagent.env has --node-ip={flag}");
+        return Err(CliError::usage(message, "remove one of the two addresses"));
+    }
+    if let Some((flag, wanted)) =
+        options.flag("--name").zip(machine.name.clone()).filter(|(flag, wanted)| flag != wanted)
+    {
         let message = format!("--name {wanted}: MINIPOD_FLAGS in /etc/minipod/nodeagent.env names the node {flag}");
         return Err(CliError::usage(message, "remove one of the two names"));
     }
-    valid_name_or_host(machine.name.clone().or(of_flags).or_else(|| options.get("MINIPOD_NODE_NAME")))
+    valid_name_or_host(machine.name.clone().or_else(|| saved_node_name(&options)))
 }
 
 /// The file with the login of this machine's agent.
@@ -134,6 +162,10 @@ pub async fn join_as_node(token: &JoinToken, machine: &MachineArgs) -> Result<St
     DaemonLogin::join(&login, token, &name).await?;
     // The node's certificate contains the name. So the name is saved, and stays the same when the host name changes.
     options.set("MINIPOD_NODE_NAME", &name);
+    address::save(machine.address)?;
+    if let Some(address) = address::chosen(machine.address) {
+        options.set("MINIPOD_NODE_IP", &address.to_string());
+    }
     if machine.kubelet_port {
         options.set("MINIPOD_KUBELET_LISTEN", &format!("0.0.0.0:{KUBELET_PORT}"));
     }
@@ -148,87 +180,6 @@ pub async fn join_as_node(token: &JoinToken, machine: &MachineArgs) -> Result<St
     Service::Agent.wait(is_ready).await?;
     print(&format!("node {name} is ready\n"))?;
     Ok(name)
-}
-
-/// Starts an API server and a scheduler, and waits until the server's member of the store is a voting member.
-/// `no_member_reason` says why the cluster's store accepts no new members, and is empty if it accepts them.
-async fn join_as_server(token: &JoinToken, machine: &MachineArgs, no_member_reason: String) -> Result<(), CliError> {
-    Service::ApiServer.require()?;
-    let mut options = OptionsFile::read(Service::ApiServer)?;
-    let is_embedded = options.has_embedded_store();
-    let is_new_member = is_embedded && options.get("MINIPOD_PEERS").is_none();
-    if is_new_member && !no_member_reason.is_empty() {
-        return Err(CliError::usage(
-            no_member_reason,
-            "set that variable in /etc/minipod/apiserver.env, and join again",
-        ));
-    }
-    let dir = StoreDir::of(&options);
-    let login = dir.admin_login();
-    let own_authority = std::fs::read_to_string(login.with_file_name(AUTHORITY_CERTIFICATE));
-    if own_authority.is_ok_and(|own| fingerprint(&own).ok() != Some(token.authority)) {
-        let message = "this machine has the API server of another cluster";
-        let hint = format!(
-            "if you do not need that cluster, delete its store, which has no volumes: systemctl stop \
-             minipod-apiserver; rm -r {}",
-            dir.0.display()
-        );
-        return Err(CliError::usage(message, hint));
-    }
-    let name = name_or_host(machine.name.clone().or_else(|| options.get("MINIPOD_NAME")))?;
-    // A token that this machine has used may not let it join a second time.
-    let is_new_token = options.get("MINIPOD_APISERVER_JOIN") != Some(token.to_string());
-    if is_new_member && is_new_token && login.exists() {
-        retire_former_member(token, &dir).await?;
-    }
-    options.set("MINIPOD_APISERVER_JOIN", &token.to_string());
-    options.set("MINIPOD_NAME", &name);
-    options.save()?;
-    Service::ApiServer.start()?;
-    let voters_with_own = async || {
-        let own = own_server(&login).map_err(|error| error.sentence())?;
-        let mut voters = own.store_status().await.map_err(|error| error.to_string())?.members;
-        voters.retain(|member| !member.is_learner);
-        let has_vote = !is_embedded || voters.iter().any(|member| member.name == name);
-        if has_vote { Ok(voters) } else { Err(format!("member {name} of the store does not vote yet")) }
-    };
-    let voters = Service::ApiServer.wait(voters_with_own).await?;
-    Service::Scheduler.start()?;
-    print(&format!("API server {name} has joined; its store has {} members\n", voters.len()))?;
-    if is_embedded {
-        members::warn_of_two(&voters);
-    }
-    Ok(())
-}
-
-/// Makes room for a new member if this machine's store no longer works with the token's cluster: the address has
-/// changed, the data is damaged, the member was removed, or the cluster was restored elsewhere.
-async fn retire_former_member(token: &JoinToken, dir: &StoreDir) -> Result<(), CliError> {
-    let login = dir.admin_login();
-    let cluster = client_at(&login, &token.servers)?;
-    match dir.member() {
-        // The server continues to join when it starts.
-        Some(record) if !record.join_at.is_empty() => return Ok(()),
-        Some(record) => {
-            let all = cluster.store_status().await?.members;
-            match all.iter().find(|member| member.peer_urls.contains(&record.url)) {
-                Some(own) if members::answers(own) => return Ok(()),
-                Some(own) => {
-                    members::remove(&cluster.each().collect::<Vec<_>>(), own).await?;
-                }
-                None => {}
-            }
-        }
-        None if own_server(&login)?.servers() == cluster.servers() => return Ok(()),
-        None => {}
-    }
-    Service::ApiServer.stop()?;
-    // If the token's server was this machine's under another address, its store must stay.
-    if let Err(error) = daemon::examine(token).await {
-        Service::ApiServer.start()?;
-        return Err(error.into());
-    }
-    dir.set_aside(true)
 }
 
 async fn join_as_scheduler(token: &JoinToken) -> Result<(), CliError> {

@@ -1,7 +1,9 @@
 //! minipod's daemons as systemd services of this machine, for `init`, `join` and `uninstall`. The units are in
 //! `deploy/systemd`. Each reads its options from a file in `/etc/minipod`, see [`options`].
 
+pub mod address;
 pub mod clock;
+pub mod new_cluster;
 pub mod options;
 pub mod store_dir;
 

@@ -11,6 +11,7 @@ use super::DATA_DIR;
 use super::options::OptionsFile;
 use crate::console::print_stderr;
 use crate::error::CliError;
+use crate::files::write_private;
 
 /// The directory with the cluster's keys and the logins.
 const KEYS: &str = "pki";
@@ -40,6 +41,17 @@ impl StoreDir {
     /// The file with the administrator's login, which the API server writes.
     pub fn admin_login(&self) -> PathBuf {
         self.0.join(KEYS).join("admin.conf")
+    }
+
+    /// The file for a login that a join token of an API server gives. The machine's id lies beside it, with which the
+    /// server has used the token.
+    pub fn join_login(&self) -> PathBuf {
+        self.0.join(KEYS).join("join.conf")
+    }
+
+    /// Whether no API server has had a cluster here.
+    pub fn is_unused(&self) -> bool {
+        STORE.into_iter().chain([KEYS]).all(|name| !self.0.join(name).exists())
     }
 
     /// The directory with the files of `backup recover`.
@@ -79,6 +91,15 @@ impl StoreDir {
         print_stderr!("this machine's former store is in {}; delete it when the cluster works", former.display());
         Ok(())
     }
+
+    /// Sets the store and the keys aside, but keeps the machine's id, so that the server may use its token again.
+    pub fn set_aside_to_join_again(&self) -> Result<(), CliError> {
+        let (keys, id_file) = (self.0.join(KEYS), self.join_login().with_extension("machine"));
+        let id = fs::read(&id_file).map_err(CliError::file("read", &id_file))?;
+        self.set_aside(true)?;
+        DirBuilder::new().mode(0o700).create(&keys).map_err(CliError::file("create", &keys))?;
+        Ok(write_private(&id_file, &id)?)
+    }
 }
 
 #[cfg(test)]
@@ -92,11 +113,13 @@ mod tests {
         let entries = || fs::read_dir(&dir.0).expect("a directory").flatten().map(|entry| entry.path());
         dir.set_aside(true).expect("nothing");
         assert_eq!(entries().next(), None);
+        assert!(dir.is_unused());
         for name in ["wal", "pki", "snapshots"] {
             fs::create_dir(dir.0.join(name)).expect("a directory");
         }
         fs::write(dir.0.join("member.json"), r#"{"name":"a","url":"https://a:1"}"#).expect("a file");
         assert_eq!(dir.member().expect("a record").url, "https://a:1");
+        assert!(!dir.is_unused());
         dir.set_aside(true).expect("moved");
         let former = entries().find(|path| !path.ends_with("snapshots")).expect("a directory");
         assert!(dir.member().is_none() && !dir.0.join("pki").exists() && dir.0.join("snapshots").exists());

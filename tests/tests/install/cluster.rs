@@ -27,7 +27,10 @@ fn install(page: &Page, one: &Machine, two: &Machine) {
     for machine in [one, two] {
         machine.write("/etc/minipod/nodeagent.env", AGENT_OPTIONS);
     }
-    let said = page.run(one, "install.sh --init");
+    let said = one.run(&format!("{} 2>&1", page.take("install.sh --init")));
+    // The machine has no wireguard-go, so the host's kernel decides.
+    let has_wireguard = one.try_run("ip link add probe type wireguard; ip link delete probe").is_ok();
+    assert!(said.contains(if has_wireguard { "is encrypted" } else { "is not encrypted" }), "{said}");
     assert!(said.contains("node one is ready") && said.contains("minictl token create"), "{said}");
     assert!(page.run(one, "minictl init").contains("node one is ready"), "a second run does no harm");
 

@@ -58,6 +58,14 @@ impl Network {
         Network { process, dir, downloads: downloads.to_owned() }
     }
 
+    /// Runs a script in the namespace of the network's router, 10.0.0.254.
+    pub fn run_on_router(&self, script: &str) {
+        let mut enter = Command::new("nsenter");
+        enter.arg(format!("--net=/proc/{}/ns/net", self.process.id())).args(["bash", "-ec", script]);
+        let output = enter.output().expect("nsenter");
+        assert!(output.status.success(), "on the router: {}", text(&output.stderr));
+    }
+
     /// The certificate of the authority behind the registry `images.test`.
     pub fn authority(&self) -> String {
         fs::read_to_string(self.dir.path().join("certs/ca.pem")).expect("outside.sh has made it")

@@ -2,6 +2,7 @@
 //! also tests `cargo xtask dist`, the scripts in deploy/package and the units in deploy/systemd.
 
 mod alone;
+mod anywhere;
 mod cluster;
 mod machine;
 mod page;

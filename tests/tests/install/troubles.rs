@@ -20,10 +20,12 @@ fn a_machine_waits_for_its_disk() {
 
     let mount = "mount --bind /mnt /var/lib/minipod";
     one.run(&format!("mkdir /var/lib/minipod; {mount}; ip route delete default"));
-    let said = one.run("minictl init --no-node 2>&1");
-    assert!(said.contains("other machines cannot join") && said.contains("MINIPOD_ADVERTISE"), "{said}");
-    one.run("echo MINIPOD_ADVERTISE=10.0.0.1:6443 >>/etc/minipod/apiserver.env");
-    assert!(one.run("minictl init --name one").contains("runs at https://10.0.0.1:6443"));
+    let said = one.run("minictl init --no-node --no-encryption 2>&1");
+    assert!(said.contains("other machines cannot join") && said.contains("--address"), "{said}");
+    assert!(one.run("minictl token create 2>&1 >/dev/null").contains("loopback address"));
+    let said = one.run("minictl init --name one --address 10.0.0.1 2>&1");
+    assert!(said.contains("runs at https://10.0.0.1:6443"), "{said}");
+    assert!(!said.contains("encrypted"), "a second run leaves the network as it is: {said}");
     one.run("minictl create namespace kept; minictl get node one -o wide | grep 10.0.0.1");
     // An earlier release has no marks, and its upgrade restarts the services.
     one.run("rm /etc/minipod/*.data; systemctl restart minipod-apiserver minipod-nodeagent");
@@ -67,7 +69,7 @@ fn three_api_servers_outlive_a_wrong_clock_and_two_years_off() {
         machine.run(&format!("echo {variable} | tee -a /etc/minipod/{{apiserver,scheduler,nodeagent}}.env"));
     }
     let [a, b, c] = &machines;
-    a.run(&shifted("minictl init --no-node"));
+    a.run(&shifted("minictl init --no-node --no-encryption"));
     for (machine, daemon) in [(b, "apiserver"), (c, "apiserver"), (c, "node")] {
         let token = a.run(&shifted(&format!("minictl token create --for={daemon}")));
         machine.run(&shifted(&format!("minictl join {token}")));

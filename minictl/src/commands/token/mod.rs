@@ -3,13 +3,17 @@
 use std::time::Duration;
 
 use clap::{Args, Subcommand, ValueEnum};
+use minipod_client::ClientError;
 use minipod_proto::v1::{CreateJoinTokenRequest, JoinTokenInfo, Time};
 
 use crate::args;
 use crate::connection::Connection;
-use crate::console::{print, print_stderr, print_table_or};
+use crate::console::{print, print_stderr, print_table_or, print_warning};
 use crate::error::CliError;
 use crate::view::{age, table::Table};
+
+/// The answer of an API server that knows no token for a machine.
+const OLD_SERVERS_REFUSAL: &str = "want node, scheduler or apiserver";
 
 #[derive(Debug, Subcommand)]
 pub enum TokenCommand {
@@ -27,7 +31,7 @@ pub enum TokenCommand {
 
 #[derive(Debug, Args)]
 pub struct CreateTokenArgs {
-    /// The daemon that will use the token.
+    /// The daemon that will use the token. A machine is API server, scheduler and node at once.
     #[arg(long = "for", value_enum, default_value_t = Daemon::Node, value_name = "DAEMON")]
     daemon: Daemon,
     /// How long the token can be used, such as 1h or 7d.
@@ -44,6 +48,7 @@ enum Daemon {
     Node,
     Scheduler,
     Apiserver,
+    Machine,
 }
 
 /// Runs a subcommand of `token`.
@@ -66,20 +71,37 @@ pub async fn run(connection: &Connection, command: &TokenCommand) -> Result<(), 
 
 async fn create(connection: &Connection, options: &CreateTokenArgs) -> Result<(), CliError> {
     let (daemon, program) = match options.daemon {
-        Daemon::Node => ("node", "minipod-nodeagent"),
-        Daemon::Scheduler => ("scheduler", "minipod-scheduler"),
-        Daemon::Apiserver => ("apiserver", "minipod-apiserver"),
+        Daemon::Node => ("node", Some("minipod-nodeagent")),
+        Daemon::Scheduler => ("scheduler", Some("minipod-scheduler")),
+        Daemon::Apiserver => ("apiserver", Some("minipod-apiserver")),
+        Daemon::Machine => ("machine", None),
     };
     let request = CreateJoinTokenRequest {
         daemon: daemon.to_owned(),
         valid_seconds: args::seconds(options.ttl),
         uses: options.uses,
     };
-    let created = connection.client.create_join_token(&request).await?;
+    let token = connection.client.create_join_token(&request).await.map_err(with_advice)?.token;
     // Only the token goes to standard output, so that scripts can use it.
-    print(&format!("{}\n", created.token))?;
-    print_stderr!("on the new machine: minictl join TOKEN (without systemd: {program} --join=TOKEN)");
+    print(&format!("{token}\n"))?;
+    // A shell takes the brackets of an IPv6 address for a pattern of file names.
+    let word = if token.contains('[') { "'TOKEN'" } else { "TOKEN" };
+    let by_hand = program.map(|program| format!(" (without systemd: {program} --join={word})")).unwrap_or_default();
+    print_stderr!("on the new machine: minictl join {word}{by_hand}");
+    if token.contains("@127.") {
+        print_warning!(
+            "other machines cannot use the API server's loopback address; run there: minictl init --address IP"
+        );
+    }
     Ok(())
+}
+
+fn with_advice(error: ClientError) -> CliError {
+    if !error.to_string().contains(OLD_SERVERS_REFUSAL) {
+        return error.into();
+    }
+    let hint = "upgrade it, or let the machine join twice, with tokens --for=apiserver and --for=node";
+    CliError::failed("--for=machine: the API server is too old for such a token", hint)
 }
 
 fn table(tokens: &[JoinTokenInfo], now: Time) -> Table {

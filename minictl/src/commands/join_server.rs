@@ -1,0 +1,233 @@
+//! `join` with a token for an API server, or for a machine that is API server and node.
+
+use std::net::{IpAddr, ToSocketAddrs};
+
+use minipod_client::Client;
+use minipod_client::daemon::{self, DaemonLogin};
+use minipod_component_base::ip;
+use minipod_identity::cluster_keys::AUTHORITY_CERTIFICATE;
+use minipod_identity::join::JoinToken;
+use minipod_identity::tls::fingerprint;
+use minipod_proto::v1::{JoinResponse, StoreMember};
+use minipod_store::members::host_and_port;
+
+use super::init::join_own_node;
+use super::join::{MachineArgs, client_at, name_or_host, node_name, own_server, saved_node_name};
+use crate::console::{print, print_warning};
+use crate::error::CliError;
+use crate::members;
+use crate::services::address::{self, ADVERTISE};
+use crate::services::options::OptionsFile;
+use crate::services::store_dir::StoreDir;
+use crate::services::{Service, new_cluster};
+
+/// With one of these variables, the operator has chosen the address of the API server.
+const ADDRESS_VARIABLES: [&str; 4] = [ADVERTISE, "MINIPOD_SECURE_LISTEN", "MINIPOD_PEER_LISTEN", "MINIPOD_PEERS"];
+
+/// Joins as API server, and then as a node of that server. Returns the node's name.
+pub async fn join_as_machine(
+    token: &JoinToken,
+    machine: &MachineArgs,
+    examined: &JoinResponse,
+) -> Result<String, CliError> {
+    Service::Agent.require()?;
+    // `node remove` finds the node and the member by one name. So each takes the name of the other, unless it has one.
+    let of_server = OptionsFile::read(Service::ApiServer)?.get("MINIPOD_NAME");
+    let of_node = saved_node_name(&OptionsFile::read(Service::Agent)?);
+    let node = MachineArgs { name: machine.name.clone().or(of_node).or(of_server.clone()), ..machine.clone() };
+    let name = machine.name.clone().or(of_server).or(Some(node_name(&node)?));
+    let client = join_as_server(token, &MachineArgs { name, ..machine.clone() }, examined).await?;
+    // After a restart of its member, the store may need a moment for a new leader.
+    Service::ApiServer.wait(async || client.join_tokens().await.map_err(|error| error.to_string())).await?;
+    join_own_node(&client, &node).await
+}
+
+/// Starts an API server and a scheduler, and waits until the server's member of the store is a voting member. Returns a
+/// client of that server. `examined` is the cluster's answer about the token.
+pub async fn join_as_server(
+    token: &JoinToken,
+    machine: &MachineArgs,
+    examined: &JoinResponse,
+) -> Result<Client, CliError> {
+    Service::ApiServer.require()?;
+    let mut options = OptionsFile::read(Service::ApiServer)?;
+    let is_embedded = options.has_embedded_store();
+    let is_new_member = is_embedded && options.get("MINIPOD_PEERS").is_none();
+    if is_new_member && !examined.no_member_reason.is_empty() {
+        return Err(CliError::usage(
+            &examined.no_member_reason,
+            "set that variable in /etc/minipod/apiserver.env, and join again",
+        ));
+    }
+    let dir = StoreDir::of(&options);
+    let login = dir.admin_login();
+    let own_authority = std::fs::read_to_string(login.with_file_name(AUTHORITY_CERTIFICATE));
+    if own_authority.is_ok_and(|own| fingerprint(&own).ok() != Some(token.authority)) {
+        let message = "this machine has the API server of another cluster";
+        let hint = format!(
+            "if you do not need that cluster, delete its store, which has no volumes: systemctl stop \
+             minipod-apiserver; rm -r {}",
+            dir.0.display()
+        );
+        return Err(CliError::usage(message, hint));
+    }
+    let name = name_or_host(machine.name.clone().or_else(|| options.get("MINIPOD_NAME")))?;
+    if let Some(address) = server_address(token, machine, examined, &options)? {
+        address::advertise(&mut options, address);
+    }
+    // A token that this machine has used may not let it join a second time.
+    let is_new_token = options.get("MINIPOD_APISERVER_JOIN") != Some(token.to_string());
+    if is_new_member && is_new_token && login.exists() {
+        retire_former_member(token, &dir).await?;
+    }
+    if is_new_member && let Some(advertised) = options.get(ADVERTISE) {
+        give_up_join_at_other_address(token, &dir, &advertised).await?;
+    }
+    new_cluster::finish()?;
+    address::save(machine.address)?;
+    options.set("MINIPOD_APISERVER_JOIN", &token.to_string());
+    options.set("MINIPOD_NAME", &name);
+    options.save()?;
+    Service::ApiServer.start()?;
+    let voters_with_own = async || {
+        let own = own_server(&login).map_err(|error| error.sentence())?;
+        let mut voters = own.store_status().await.map_err(|error| error.to_string())?.members;
+        voters.retain(|member| !member.is_learner);
+        // A member keeps the name with which it has joined.
+        let url = dir.member().unwrap_or_default().url;
+        let has_vote =
+            !is_embedded || voters.iter().any(|member| member.name == name || member.peer_urls.contains(&url));
+        if has_vote { Ok((own, voters)) } else { Err(format!("member {name} of the store does not vote yet")) }
+    };
+    let (client, voters) = Service::ApiServer.wait(voters_with_own).await?;
+    Service::Scheduler.start()?;
+    print(&format!("API server {name} has joined; its store has {} members\n", voters.len()))?;
+    if is_embedded {
+        members::warn_of_two(&voters);
+    }
+    Ok(client)
+}
+
+/// The address that the new API server must name to others. `None` if its options or its default route give one.
+fn server_address(
+    token: &JoinToken,
+    machine: &MachineArgs,
+    examined: &JoinResponse,
+    options: &OptionsFile,
+) -> Result<Option<IpAddr>, CliError> {
+    // The first address of a token is the one by which the API servers know the token's maker.
+    let first = token.servers.first().map_or("", String::as_str);
+    let targets: Vec<IpAddr> = first.to_socket_addrs().into_iter().flatten().map(|target| target.ip()).collect();
+    let sources: Vec<IpAddr> = targets.iter().copied().filter_map(ip::address_towards).collect();
+    if sources.is_empty() && !targets.is_empty() {
+        return Err(CliError::usage(
+            format!("API servers must reach each other directly, and this machine has no route to {first}"),
+            "all API servers need addresses of one IP family; a node may use the other: minictl token create",
+        ));
+    }
+    let chosen = address::chosen(machine.address);
+    if chosen.is_some() || ADDRESS_VARIABLES.iter().any(|name| options.get(name).is_some()) {
+        return Ok(chosen);
+    }
+    if let Some(seen) = examined.seen_address.parse::<IpAddr>().ok().filter(|seen| !ip::is_own(*seen)) {
+        let message = format!("this machine is behind NAT: the cluster sees it at {seen}, which it does not have");
+        let hint = format!(
+            "API servers must reach each other directly: if {seen} leads to this machine, add --address {seen}; if \
+             not, let it join only as a node"
+        );
+        if examined.daemon == "machine" {
+            return Err(CliError::usage(message, hint));
+        }
+        // Earlier releases have accepted this, and a network may translate in one direction only.
+        print_warning!("{message}; {hint}");
+    }
+    Ok(in_place_of_default(ip::default_addresses().first().copied(), &sources))
+}
+
+/// The address that must replace the one of the machine's default route, because the machine has none, or because the
+/// cluster uses the other IP family. `sources` are the machine's addresses towards the cluster.
+fn in_place_of_default(default: Option<IpAddr>, sources: &[IpAddr]) -> Option<IpAddr> {
+    let fits = default.is_some_and(|default| sources.iter().any(|source| source.is_ipv4() == default.is_ipv4()));
+    sources.iter().copied().find(|source| !fits && !source.is_loopback())
+}
+
+/// Makes room for a new member if this machine's store no longer works with the token's cluster: the address has
+/// changed, the data is damaged, the member was removed, or the cluster was restored elsewhere.
+async fn retire_former_member(token: &JoinToken, dir: &StoreDir) -> Result<(), CliError> {
+    let login = dir.admin_login();
+    let cluster = client_at(&login, &token.servers)?;
+    match dir.member() {
+        // The server continues to join when it starts.
+        Some(record) if !record.join_at.is_empty() => return Ok(()),
+        Some(record) => {
+            let all = cluster.store_status().await?.members;
+            match all.iter().find(|member| member.peer_urls.contains(&record.url)) {
+                Some(own) if members::answers(own) => return Ok(()),
+                Some(own) => {
+                    members::remove(&cluster.each().collect::<Vec<_>>(), own).await?;
+                }
+                None => {}
+            }
+        }
+        None if cluster.servers().split(',').next() == Some(own_server(&login)?.servers().as_str()) => return Ok(()),
+        None => {}
+    }
+    Service::ApiServer.stop()?;
+    // If the token's server was this machine's under another address, its store must stay.
+    if let Err(error) = daemon::examine(token).await {
+        Service::ApiServer.start()?;
+        return Err(error.into());
+    }
+    dir.set_aside(true)
+}
+
+/// Takes back an earlier attempt that waits at another address than `advertised`. The store takes only one new member
+/// at a time, so that attempt would hold up all others.
+async fn give_up_join_at_other_address(token: &JoinToken, dir: &StoreDir, advertised: &str) -> Result<(), CliError> {
+    let Some(record) = dir.member().filter(|record| !record.join_at.is_empty()) else { return Ok(()) };
+    let wanted = format!("https://{advertised}");
+    let hosts = host_and_port(&record.url).zip(host_and_port(&wanted));
+    if hosts.is_none_or(|((before, _), (now, _))| before == now) {
+        return Ok(());
+    }
+    // A server that has never had the store has written no administrator's login.
+    DaemonLogin::join(&dir.join_login(), token, "").await?;
+    let cluster = client_at(&dir.join_login(), &[])?;
+    let all = cluster.store_status().await?.members;
+    let own = all.iter().find(|member| member.peer_urls.contains(&record.url));
+    if own.is_some_and(|own| !own.is_learner) {
+        return Ok(());
+    }
+    Service::ApiServer.stop()?;
+    if let Some(own) = own {
+        let named = StoreMember { name: members::name_of(&all, own.id), ..own.clone() };
+        members::remove(&cluster.each().collect::<Vec<_>>(), &named).await?;
+    }
+    dir.set_aside_to_join_again()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_new_api_server_takes_an_address_that_the_others_can_reach() {
+        for (default, sources, named) in [
+            ("192.0.2.2", "10.0.0.2", ""),
+            ("192.0.2.2", "2001:db8::2 192.0.2.2", ""),
+            ("2001:db8::2", "2001:db8::2", ""),
+            ("192.0.2.2", "2001:db8::2", "2001:db8::2"),
+            ("2001:db8::2", "10.0.0.2", "10.0.0.2"),
+            ("", "10.0.0.2", "10.0.0.2"),
+            ("", "127.0.0.1", ""),
+            ("", "", ""),
+        ] {
+            let addresses: Vec<IpAddr> = sources.split_whitespace().map(|text| text.parse().expect(text)).collect();
+            assert_eq!(
+                in_place_of_default(default.parse().ok(), &addresses),
+                named.parse().ok(),
+                "{default} {sources}"
+            );
+        }
+    }
+}

@@ -1,0 +1,32 @@
+//! Remembers that `init` has begun a new cluster, and has not yet turned its encryption on. Without this file, the next
+//! `init` after a failure could not tell that cluster from an older one, which must stay as it is.
+
+use std::fs;
+use std::io::ErrorKind;
+use std::path::{Path, PathBuf};
+
+use super::options::DIR;
+use crate::error::CliError;
+
+fn path() -> PathBuf {
+    Path::new(DIR).join("new-cluster")
+}
+
+/// Call it before the API server makes its store.
+pub fn begin() -> Result<(), CliError> {
+    fs::create_dir_all(DIR).map_err(CliError::file("make directory", DIR))?;
+    fs::write(path(), "`minictl init` has not finished.\n").map_err(CliError::file("write", path()))
+}
+
+/// Whether the cluster of this machine still waits for its encryption.
+pub fn is_unfinished() -> bool {
+    path().exists()
+}
+
+/// Call it when the encryption is decided, and when the machine gets the store of another cluster.
+pub fn finish() -> Result<(), CliError> {
+    match fs::remove_file(path()) {
+        Err(error) if error.kind() == ErrorKind::NotFound => Ok(()),
+        removed => removed.map_err(CliError::file("remove", path())),
+    }
+}
