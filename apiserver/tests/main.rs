@@ -12,6 +12,7 @@ mod claim_disks;
 mod claim_places;
 mod claims;
 mod direct;
+mod encryption;
 mod evictions;
 mod gateway;
 mod gathering;

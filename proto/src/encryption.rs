@@ -1,7 +1,7 @@
 //! The facts about the encrypted network between nodes that the API server, the agent and `minictl` share.
 
 use crate::{
-    Resource,
+    Resource, node_loss,
     v1::{EncryptionStage, Node, NodeNetwork},
 };
 
@@ -69,6 +69,12 @@ pub fn is_relay(node: &Node) -> bool {
         Some(value) => value == "true",
         None => node.network().is_some_and(|network| network.has_api_server),
     }
+}
+
+/// Whether a node is out of contact, so that it cannot follow a change of the stage.
+#[must_use]
+pub fn is_absent(node: &Node) -> bool {
+    node_loss::is_marked_silent(node) || node_loss::unreachable(node).is_some()
 }
 
 /// One word for the paths from a node to the others: `broken`, `plain`, `relayed` or `encrypted`. The first word that

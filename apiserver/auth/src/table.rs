@@ -281,6 +281,8 @@ pub fn needs(path: &str) -> Option<Needs> {
                 Ok(vec![own("get", "inspections"), Right::new("list", "", "pods"), Right::new("list", "", "nodes")])
             }),
             "Inspections/Members" | "Inspections/Node" => Rights(|_| Ok(vec![own("get", "inspections")])),
+            "Encryption/GetStage" => Rights(|_| Ok(vec![own("get", "networks")])),
+            "Encryption/SetStage" => Rights(|_| Ok(vec![own("update", "networks")])),
             "Stores/Status" => Rights(|_| Ok(vec![own("get", "stores")])),
             // The verb is not `get`, because a snapshot contains all data, including Secrets.
             "StoreAdmin/Snapshot" => Rights(|_| Ok(vec![own("create", "stores")])),

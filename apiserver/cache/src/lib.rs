@@ -23,6 +23,7 @@
 
 mod change;
 mod counts;
+mod encryption_stage;
 pub mod entry;
 pub mod feed;
 mod field_numbers;
@@ -59,6 +60,7 @@ use minipod_proto::{Kind, disruption::Counted};
 use tokio::sync::{Notify, watch};
 
 pub use change::CacheChange;
+pub use encryption_stage::StoredStage;
 pub use filter::Filter;
 pub use followers::{Follower, States};
 pub use leases::{LeaseRecord, LeaseSeen};
@@ -104,6 +106,8 @@ pub struct ReplicaSeen {
     pub flags: Vec<String>,
     /// See [`ReplicaSummary::knows_additions`].
     pub knows_additions: bool,
+    /// See [`ReplicaSummary::knows_encryption`].
+    pub knows_encryption: bool,
     /// When the summary reached this server, by this server's clock.
     pub at: Instant,
     /// The revision of the summary.
@@ -187,6 +191,8 @@ pub struct Cache {
     encryption: Notify,
     /// See [`Cache::settings_changed`].
     settings: Notify,
+    /// See [`Cache::encryption_stage_changed`].
+    encryption_stage: Notify,
     /// The newest revision of a list for which this server has given out a continue token.
     pub paged_revision: std::sync::atomic::AtomicI64,
     metrics: Metrics,
@@ -216,6 +222,7 @@ impl Cache {
             pending_writes: Arc::default(),
             encryption: Notify::new(),
             settings: Notify::new(),
+            encryption_stage: Notify::new(),
             paged_revision: 0.into(),
             metrics,
         })
@@ -510,6 +517,7 @@ impl Cache {
         drop(state);
         self.encryption.notify_one();
         self.settings.notify_one();
+        self.encryption_stage.notify_one();
         self.metrics.relists.increment();
         self.metrics.revision.set(revision);
         if !self.shows_the_past(revision) {
@@ -534,7 +542,11 @@ impl Cache {
         // Decoding is the expensive part, so it happens before the lock is taken.
         let decoded = records::decode_events(events, &self.pending_writes);
         let mut state = self.write();
+        let stage = state.encryption_stage;
         let cut = state.apply(decoded, revision);
+        if state.encryption_stage != stage {
+            self.encryption_stage.notify_one();
+        }
         drop(state);
         self.metrics.cut.add(cut);
         self.metrics.revision.set(revision);

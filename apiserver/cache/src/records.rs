@@ -12,6 +12,7 @@ use minipod_proto::Kind;
 use prost::Message;
 
 use crate::{
+    StoredStage,
     entry::CachedObject,
     leases::LeaseRecord,
     node_identity::NodeIdentity,
@@ -46,6 +47,9 @@ pub struct ReplicaSummary {
     /// Whether it keeps `spec.additions` of the pods that it writes. Version 0.1.1 drops that field.
     #[prost(bool, tag = "20")]
     pub knows_additions: bool,
+    /// Whether it keeps `status.network` of nodes, and sends the stage of encryption. Version 0.1.1 does neither.
+    #[prost(bool, tag = "21")]
+    pub knows_encryption: bool,
 }
 
 /// The record in the store that says which API server holds a node's session. That server writes it when the session
@@ -79,6 +83,7 @@ pub(super) enum StoreRecord {
     NodeIdentity(String, Option<NodeIdentity>),
     RegisteredRules(Option<RegisteredRules>),
     Leader(Option<String>),
+    EncryptionStage(Option<StoredStage>),
     /// The number of a conflict key, below [`CONFLICT_KEYS`], and its value: the id of the server that holds it, or
     /// empty. `None`: the key is deleted.
     ConflictKey(usize, Option<Vec<u8>>),
@@ -150,6 +155,9 @@ fn decode(key: &[u8], value: Option<&[u8]>, revision: i64, entry: MakeEntry) -> 
             value.map(<[u8]>::to_vec),
         ),
         Parsed::Leader => StoreRecord::Leader(value.map(|holder| String::from_utf8_lossy(holder).into_owned())),
+        Parsed::EncryptionStage => {
+            StoreRecord::EncryptionStage(value.map(|value| StoredStage::decode(value, revision)))
+        }
         Parsed::PodCidr(_) | Parsed::Unknown => return None,
     };
     Some(DecodedChange { revision, content })

@@ -19,7 +19,7 @@ use minipod_proto::{
 use tokio::sync::mpsc;
 
 use crate::{
-    Cache, Follower, LeaderSeen, Limits, Locked, ReplicaSeen, Reservation, RuleKeys, SessionSeen,
+    Cache, Follower, LeaderSeen, Limits, Locked, ReplicaSeen, Reservation, RuleKeys, SessionSeen, StoredStage,
     change::CacheChange,
     counts::BudgetCounts,
     entry::CachedObject,
@@ -28,7 +28,7 @@ use crate::{
     history::{ChangeHistory, Recent},
     leases::LeaseSeen,
     node_identity::NodeIdentity,
-    records::{DecodedChange, ReplicaSummary, StoreRecord},
+    records::{DecodedChange, StoreRecord},
     rules::counter::ChangesSince,
     subscription::Subscription,
     watcher::{self, Cut, Delivery, WatchSender},
@@ -86,6 +86,7 @@ pub(super) struct CacheState {
     /// See [`Cache::set_old_dependents`].
     pub old_dependents: Option<HashSet<[u8; 8]>>,
     pub leader: Option<LeaderSeen>,
+    pub encryption_stage: StoredStage,
     pub followers: Vec<Arc<Follower>>,
     next_watcher: u64,
 }
@@ -480,12 +481,19 @@ impl CacheState {
         match content {
             StoreRecord::Ledger(node, ledger) => set(&mut self.ledgers, node, ledger.map(|ledger| (ledger, revision))),
             StoreRecord::Replica(id, summary) => {
-                let seen = summary.map(
-                    |ReplicaSummary { address, nodes, relay, key, secure, second, flags, knows_additions }| {
-                        let nodes = nodes.into();
-                        ReplicaSeen { address, nodes, relay, key, secure, second, flags, knows_additions, at, revision }
-                    },
-                );
+                let seen = summary.map(|summary| ReplicaSeen {
+                    address: summary.address,
+                    nodes: summary.nodes.into(),
+                    relay: summary.relay,
+                    key: summary.key,
+                    secure: summary.secure,
+                    second: summary.second,
+                    flags: summary.flags,
+                    knows_additions: summary.knows_additions,
+                    knows_encryption: summary.knows_encryption,
+                    at,
+                    revision,
+                });
                 set(&mut self.replicas, id, seen);
             }
             StoreRecord::Session(node, record) => {
@@ -505,6 +513,7 @@ impl CacheState {
                 self.rule_keys.held[number] = holder.map(|by| Reservation { by: by.into(), seen: at });
             }
             StoreRecord::Leader(holder) => self.leader = holder.map(|holder| LeaderSeen { holder, revision, at }),
+            StoreRecord::EncryptionStage(stage) => self.encryption_stage = stage.unwrap_or_default(),
             StoreRecord::Object(..) => {}
         }
     }

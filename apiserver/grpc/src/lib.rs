@@ -5,6 +5,7 @@ pub mod cluster_keys;
 mod daemon_logins;
 mod decode;
 pub mod encoded;
+pub mod encryption;
 pub mod explaining;
 mod frames;
 pub mod gateway;

@@ -44,8 +44,9 @@ impl Strategy for NodeStrategy {
         let refused_ports = new.status().refused_ports.clone();
         let gateway = new.status().gateway.clone();
         let moving_addresses = new.status().moving_addresses.clone();
+        let network = new.status().network.clone();
         let status = write.sent.status.clone().map(|status| follow_capacity(new.status(), status));
-        new.status = status.map(|status| NodeStatus { refused_ports, gateway, moving_addresses, ..status });
+        new.status = status.map(|status| NodeStatus { refused_ports, gateway, moving_addresses, network, ..status });
         Ok(())
     }
 }

@@ -1,6 +1,13 @@
 //! Gives the role `control-plane` to a node whose machine runs an API server. Charts select nodes by that label.
+//!
+//! A node chooses its name, its addresses and that label itself. So `status.network.hasApiServer`, which makes the node
+//! a relay, also needs the source address of its registration as a proof. The mark stays when the API server leaves,
+//! because the machine has had the keys of the cluster.
+
+use std::net::IpAddr;
 
 use minipod_apiserver_cache::Cache;
+use minipod_component_base::ip;
 use minipod_proto::{
     Resource,
     scheduling::node_matches,
@@ -9,20 +16,55 @@ use minipod_proto::{
 
 const LABEL: &str = "node-role.kubernetes.io/control-plane";
 
-/// The node with the label, if it lacks the label and should get it now. `servers` are the addresses of the running API
-/// servers, as `HOST:PORT`.
+/// The node with the label and the mark, if it lacks one of them and should get it now. `servers` are the addresses of
+/// the running API servers, as `HOST:PORT`.
 #[must_use]
 pub fn labelled(node: &Node, servers: &[String], cache: &Cache) -> Option<Node> {
-    let new = with_label(node, servers)?;
-    let pods = cache.pods_of(node.name());
-    let ends_a_pod = pods.iter().any(|entry| entry.object.peek().as_pod().is_some_and(|pod| loses(pod, node, &new)));
-    (!ends_a_pod).then_some(new)
+    let ends_a_pod = |new: &Node| {
+        let pods = cache.pods_of(node.name());
+        pods.iter().any(|entry| entry.object.peek().as_pod().is_some_and(|pod| loses(pod, node, new)))
+    };
+    let labelled = with_label(node, servers).filter(|new| !ends_a_pod(new));
+    with_mark(labelled.as_ref().unwrap_or(node), servers).or(labelled)
+}
+
+/// Whether the machine of this API server has the address. A call of `bind` would succeed with every address where
+/// `ip_nonlocal_bind` is set.
+pub(crate) fn is_of_this_machine(address: IpAddr) -> bool {
+    address.is_loopback() || ip::address_towards(address) == Some(address)
+}
+
+/// Whether a node that registers from this machine also describes this machine. The nodes behind a proxy do not.
+pub(crate) fn names_this_machine(node: &Node, servers: &[String]) -> bool {
+    names_a_server(node, servers) || addresses(node).filter_map(|own| own.parse().ok()).any(is_of_this_machine)
+}
+
+fn hosts(servers: &[String]) -> impl Iterator<Item = &str> {
+    servers.iter().filter_map(|server| Some(server.rsplit_once(':')?.0.trim_matches(['[', ']'])))
+}
+
+fn addresses(node: &Node) -> impl Iterator<Item = &String> {
+    let of_machine = node.network().into_iter().flat_map(|network| &network.addresses);
+    node.status().addresses.iter().map(|named| &named.address).chain(of_machine)
+}
+
+fn names_a_server(node: &Node, servers: &[String]) -> bool {
+    hosts(servers).any(|host| host == node.name() || node.status().addresses.iter().any(|own| own.address == host))
+}
+
+/// Marks a node that has registered from the address of an API server, and names that address as its own.
+fn with_mark(node: &Node, servers: &[String]) -> Option<Node> {
+    let source = &node.network().filter(|network| !network.has_api_server)?.registered_from;
+    if !hosts(servers).any(|host| host == source) || !addresses(node).any(|own| own == source) {
+        return None;
+    }
+    let mut node = node.clone();
+    node.status_mut().network.as_mut()?.has_api_server = true;
+    Some(node)
 }
 
 fn with_label(node: &Node, servers: &[String]) -> Option<Node> {
-    let mut hosts = servers.iter().filter_map(|server| Some(server.rsplit_once(':')?.0.trim_matches(['[', ']'])));
-    let is_own = |host: &str| host == node.name() || node.status().addresses.iter().any(|own| own.address == host);
-    if node.meta().labels.contains_key(LABEL) || !hosts.any(is_own) {
+    if node.meta().labels.contains_key(LABEL) || !names_a_server(node, servers) {
         return None;
     }
     let mut node = node.clone();
@@ -38,7 +80,10 @@ fn loses(pod: &Pod, old: &Node, new: &Node) -> bool {
 
 #[cfg(test)]
 mod tests {
-    use minipod_proto::{manifest, v1::NodeAddress};
+    use minipod_proto::{
+        manifest,
+        v1::{NodeAddress, NodeNetwork},
+    };
 
     use super::*;
 
@@ -56,6 +101,25 @@ mod tests {
             let new = with_label(&node(), &servers);
             assert_eq!(new.as_ref().is_some_and(|new| new.meta().labels.contains_key(LABEL)), gets_label, "{server}");
             assert_eq!(new.and_then(|new| with_label(&new, &servers)), None, "{server}");
+        }
+    }
+
+    #[test]
+    fn only_a_node_that_comes_from_the_address_of_a_server_gets_the_mark() {
+        for (server, source, gets_mark) in [
+            ("10.0.0.1:6443", "10.0.0.1", true),
+            // The node only claims the server's address or name.
+            ("10.0.0.1:6443", "10.0.0.2", false),
+            ("m1:6443", "10.0.0.1", false),
+            // The node shares a router with the server.
+            ("203.0.113.1:6443", "203.0.113.1", false),
+        ] {
+            let (mut node, servers) = (node(), [server.to_owned()]);
+            let network = NodeNetwork { registered_from: source.into(), ..NodeNetwork::default() };
+            node.status_mut().network = Some(Box::new(network));
+            let new = with_mark(&node, &servers);
+            assert_eq!(new.as_ref().is_some_and(minipod_proto::encryption::is_relay), gets_mark, "{server} {source}");
+            assert_eq!(new.and_then(|new| with_mark(&new, &servers)), None, "{server} {source}");
         }
     }
 

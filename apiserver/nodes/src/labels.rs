@@ -1,7 +1,8 @@
 //! Keeps a node from giving itself the labels that are reserved for administrators, as Kubernetes' NodeRestriction
-//! does. A pod that selects such a label then runs only on nodes that an administrator has chosen.
+//! does. A pod that selects such a label then runs only on nodes that an administrator has chosen. The label of relays
+//! is reserved too.
 
-use minipod_proto::{Resource, v1::Node};
+use minipod_proto::{Resource, encryption::RELAY_LABEL, v1::Node};
 
 const RESERVED_DOMAIN: &str = "node-restriction.kubernetes.io";
 
@@ -20,5 +21,5 @@ pub fn refusal(known: Option<&Node>, given: &Node) -> Option<String> {
 /// Whether only an administrator may set the label with this key.
 pub(crate) fn is_reserved(key: &str) -> bool {
     let rest = key.split_once('/').and_then(|(domain, _)| domain.strip_suffix(RESERVED_DOMAIN));
-    rest.is_some_and(|subdomain| subdomain.is_empty() || subdomain.ends_with('.'))
+    key == RELAY_LABEL || rest.is_some_and(|subdomain| subdomain.is_empty() || subdomain.ends_with('.'))
 }

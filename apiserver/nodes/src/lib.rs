@@ -13,6 +13,8 @@
 //! | `old_pods` | gives pods the form for agents of earlier releases |
 //! | [`reports`] | the agent's reports while they wait for the store |
 //! | [`routes`] | the table of routes between the nodes, and the messages that send it to the agents |
+//! | [`stages`] | reads and changes the stage of the encryption between nodes |
+//! | [`peers`] | checks the keys and addresses of nodes, and describes each node for the WireGuard of the others |
 //! | `network` | the table of Services and NetworkPolicies, and the messages that send it to the agents |
 //! | [`gateway`] | the table of the gateway, and the messages that send it to the agents |
 //! | [`moving_addresses`] | sends the addresses for which the nodes elect a holder |
@@ -21,7 +23,7 @@
 //! | [`outage`] | records events about silent nodes |
 //! | [`shutdown`] | records the shutdown of a machine, and moves its pods |
 //! | [`labels`] | refuses the labels that a node may not give itself |
-//! | [`control_plane`] | labels the nodes of API servers |
+//! | [`control_plane`] | labels the nodes of API servers, and marks them as relays |
 //! | `extended_resources` | keeps the resources that users add to a node's status |
 //! | [`copies`] | refuses a second machine with the name of a node |
 //! | [`other_cluster`] | detects a node whose pods belong to another cluster |
@@ -40,6 +42,7 @@ pub mod network;
 mod old_pods;
 pub mod other_cluster;
 pub mod outage;
+pub mod peers;
 pub mod pod_streams;
 pub mod policies;
 pub mod pressure;
@@ -50,7 +53,8 @@ mod routes;
 pub mod session;
 mod shutdown;
 pub mod sources;
+pub mod stages;
 pub mod volumes;
 mod wakes;
 
-pub use self::routes::RouteTable;
+pub use self::routes::{RouteTable, RouteTables};

@@ -1,6 +1,7 @@
 //! Registers nodes: creates or refreshes the Node object, and gives each node a range of pod addresses of its own.
 
 use std::{
+    net::IpAddr,
     sync::Arc,
     time::{Duration, Instant},
 };
@@ -20,14 +21,15 @@ use minipod_proto::{
 };
 
 use crate::{
+    RouteTables,
     cidr::Choice,
     control_plane,
     copies::{self, AgentContact},
     other_cluster::is_of_other_cluster,
-    outage,
+    outage, peers,
     pressure::follow_pressure,
     ranges::{Given, Ranges},
-    shutdown,
+    shutdown, stages,
 };
 
 /// Maximum number of attempts to claim a range while other nodes register at the same time.
@@ -38,6 +40,7 @@ pub struct Registrar {
     chain: Arc<WriteChain>,
     registry: Arc<Registry>,
     sessions: Arc<Sessions>,
+    routes: RouteTables,
     heartbeat_interval_ms: i64,
     ranges: Ranges,
     /// Held while a registration reads all ranges, so that the others wait for its result and do not read them too.
@@ -46,28 +49,47 @@ pub struct Registrar {
 
 impl Registrar {
     /// A registrar that gives nodes parts of the cluster's pod addresses.
-    pub fn new(chain: Arc<WriteChain>, sessions: Arc<Sessions>, heartbeat_interval_ms: i64) -> Registrar {
+    pub fn new(
+        chain: Arc<WriteChain>,
+        sessions: Arc<Sessions>,
+        routes: RouteTables,
+        heartbeat_interval_ms: i64,
+    ) -> Registrar {
         Registrar {
             registry: Arc::clone(&chain.registry),
             chain,
             sessions,
+            routes,
             heartbeat_interval_ms,
             ranges: Ranges::default(),
             reading_ranges: tokio::sync::Mutex::default(),
         }
     }
 
-    /// Creates the Node object of an agent, or refreshes it.
+    /// Creates the Node object of an agent, or refreshes it. `source` is the address from which the agent calls.
     ///
     /// # Errors
-    /// When the node is invalid, another machine has its name, no range is left, or the store cannot be written.
-    pub async fn register(&self, request: RegisterRequest) -> Result<RegisterResponse, ApiError> {
+    /// When the node is invalid, another machine has its name, the agent cannot encrypt although the cluster does, no
+    /// range is left, or the store cannot be written.
+    pub async fn register(
+        &self,
+        request: RegisterRequest,
+        source: Option<IpAddr>,
+    ) -> Result<RegisterResponse, ApiError> {
         let given = request.node.as_ref().ok_or_else(|| ApiError::Invalid("node: missing".into()))?;
         let name = given.meta().name.clone();
         keys::object_key(Kind::Node, "", &name)?;
         let cluster = self.registry.storage.cluster().await?;
         let cidr = self.registry.settings.known().await?.pods;
-        let (node, is_of_other_cluster) = self.create_or_refresh(&name, &request, cluster.as_deref(), cidr).await?;
+        let stage = stages::read(&self.registry.storage).await?.stage;
+        if stage.sends_encrypted() && given.network().is_none() {
+            return Err(ApiError::Precondition(format!(
+                "this cluster encrypts the network between its nodes, and the agent of node {name} is too old for \
+                 that: upgrade minipod on that machine, or run `minictl network decrypt`"
+            )));
+        }
+        let (node, is_of_other_cluster) =
+            self.create_or_refresh(&name, &request, source, cluster.as_deref(), cidr).await?;
         let node = Node::try_from(node)
             .map_err(|_| ApiError::Unavailable("the store holds no node under the node's key".into()))?;
         let pod_cidr = node.spec().pod_cidr.clone();
@@ -79,6 +101,7 @@ impl Registrar {
             cluster_cidr: cidr.to_string(),
             cluster_id: cluster.unwrap_or_default(),
             is_of_other_cluster,
+            encryption: stage.into(),
         })
     }
 
@@ -89,6 +112,7 @@ impl Registrar {
         &self,
         name: &str,
         request: &RegisterRequest,
+        source: Option<IpAddr>,
         cluster: Option<&str>,
         cidr: ClusterCidr,
     ) -> Result<(Object, bool), ApiError> {
@@ -102,9 +126,14 @@ impl Registrar {
                 self.chain.recorder.of_node(known.meta(), ("Warning", "NameTaken", refusal.clone()));
                 return Err(ApiError::Precondition(refusal));
             }
+            if let Some(claimed) = request.node.as_ref().and_then(Node::network) {
+                let table = self.routes.borrow().clone();
+                peers::check(name, claimed, known.and_then(Node::network), table.as_deref())?;
+            }
             self.sessions.note_contact(name);
             let is_other = is_of_other_cluster(cluster, known, request);
-            let given = node_from_request(request, is_other, self.registry.now());
+            let mut given = node_from_request(request, is_other, self.registry.now());
+            peers::note_registration(&mut given, known, source, &self.sessions.running_servers());
             if let Some(node) = known.filter(|node| !node.spec().pod_cidr.is_empty()) {
                 return Ok((self.refresh(name, &given, &node.spec().pod_cidr).await?, is_other));
             }

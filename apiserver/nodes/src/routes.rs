@@ -6,18 +6,24 @@
 use std::sync::{Arc, OnceLock};
 
 use bytes::Bytes;
-use minipod_apiserver_cache::wire::EncodedMessage;
-use minipod_proto::v1::{Routes, routes::Route};
+use minipod_apiserver_cache::{StoredStage, wire::EncodedMessage};
+use minipod_proto::v1::{EncryptionStage, Routes, routes::Route};
 use prost::Message;
 use sha2::{Digest, Sha256};
+use tokio::sync::watch;
+
+/// The newest table; `None` until this server has read the store.
+pub type RouteTables = watch::Receiver<Option<Arc<RouteTable>>>;
 
 /// The routes to all nodes.
 pub struct RouteTable {
+    /// The stage of encryption for which the table was built.
+    pub(crate) stage: StoredStage,
     /// In the order of the nodes' names.
     routes: Vec<Route>,
-    /// A digest of the routes, so all API servers give equal tables the same version.
+    /// A digest of the routes and the stage, so all API servers give equal tables the same version.
     version: String,
-    /// The encoded message with all routes and the version.
+    /// The encoded message with all routes, the stage and the version.
     encoded: Bytes,
     /// The position of each route in `encoded`, and the position after the last one.
     offsets: Vec<usize>,
@@ -29,20 +35,32 @@ pub struct RouteTable {
 impl RouteTable {
     /// A table of routes that are sorted by their nodes' names.
     #[must_use]
-    pub fn new(routes: Vec<Route>) -> RouteTable {
+    pub fn new(routes: Vec<Route>, stage: StoredStage) -> RouteTable {
         let (mut encoded, mut offsets) = (Vec::new(), vec![0]);
         for route in &routes {
             prost::encoding::message::encode(1, route, &mut encoded);
             offsets.push(encoded.len());
         }
+        encoded.extend(Routes { encryption: stage.stage.into(), ..Routes::default() }.encode_to_vec());
         let version: String = Sha256::digest(&encoded).iter().take(16).map(|byte| format!("{byte:02x}")).collect();
         encoded.extend(Routes { version: version.clone(), ..Routes::default() }.encode_to_vec());
-        RouteTable { routes, version, encoded: encoded.into(), offsets, usual_changes: OnceLock::new() }
+        RouteTable { stage, routes, version, encoded: encoded.into(), offsets, usual_changes: OnceLock::new() }
     }
 
     /// All routes.
     pub fn routes(&self) -> &[Route] {
         &self.routes
+    }
+
+    /// A node besides `node` that has this public key.
+    pub(crate) fn other_owner(&self, key: &str, node: &str) -> Option<&str> {
+        let has_key = |route: &&Route| route.peer.as_ref().is_some_and(|peer| peer.public_key == key);
+        self.routes.iter().filter(has_key).map(|route| route.node.as_str()).find(|owner| *owner != node)
+    }
+
+    /// Whether the table has peers, and a route without one to this node.
+    pub(crate) fn lacks_peer(&self, node: &str) -> bool {
+        self.stage.stage != EncryptionStage::Off && self.position(node).is_some_and(|at| self.routes[at].peer.is_none())
     }
 
     fn position(&self, node: &str) -> Option<usize> {
@@ -65,6 +83,7 @@ impl RouteTable {
                 removed: removed.map(|route| route.node.clone()).collect(),
                 version: self.version.clone(),
                 since: old.version.clone(),
+                encryption: self.stage.stage.into(),
             };
             Bytes::from(changes.encode_to_vec())
         };
@@ -94,7 +113,8 @@ impl AgentRoutes {
         let pieces = match self {
             AgentRoutes::NeedsAll => return EncodedMessage::Routes(table.all_but(node)),
             AgentRoutes::Version(version) if *version == table.version => {
-                let same = Routes { version: version.clone(), since: version.clone(), ..Routes::default() };
+                let encryption = table.stage.stage.into();
+                let same = Routes { version: version.clone(), since: version.clone(), encryption, ..Routes::default() };
                 [same.encode_to_vec().into(), Bytes::new()]
             }
             AgentRoutes::Version(_) => table.all_but(node),
@@ -114,7 +134,7 @@ mod tests {
     /// A table from words like `a1`: the node `a` has the address `1`.
     fn table(words: &str) -> Arc<RouteTable> {
         let route = |word: &str| Route { node: word[..1].into(), via: word[1..].into(), ..Route::default() };
-        Arc::new(RouteTable::new(words.split_whitespace().map(route).collect()))
+        Arc::new(RouteTable::new(words.split_whitespace().map(route).collect(), StoredStage::default()))
     }
 
     /// The message to node `b`, as words. `had` is the table that the changes must start from.
@@ -122,7 +142,7 @@ mod tests {
         let message: ServerMessage =
             minipod_apiserver_cache::wire::decoded(&agent.update(Arc::clone(new), "b")).expect("decodes");
         let Some(server_message::Message::Routes(routes)) = message.message else { panic!("{message:?}") };
-        assert_eq!(routes.version, new.version);
+        assert_eq!((&routes.version, routes.encryption()), (&new.version, new.stage.stage));
         assert!(routes.since.is_empty() || routes.since == table(had).version, "{routes:?}");
         let mut words = vec![if routes.since.is_empty() { "all" } else { "changes" }.to_owned()];
         words.extend(routes.routes.iter().map(|route| format!("{}{}", route.node, route.via)));
@@ -143,6 +163,13 @@ mod tests {
             let got = [sent(&mut agent, first, &table(first)), sent(&mut agent, first, &table(second))];
             assert_eq!(got, want, "{hello:?}");
         }
+    }
+
+    #[test]
+    fn another_stage_is_another_version() {
+        let on = Arc::new(RouteTable::new(table("a1").routes.clone(), StoredStage::decode(b"On", 7)));
+        assert_eq!(sent(&mut AgentRoutes::new(Some(table("a1").version.clone())), "a1", &on), "all a1");
+        assert_eq!(sent(&mut AgentRoutes::Table(table("a1")), "a1", &on), "changes");
     }
 
     #[test]

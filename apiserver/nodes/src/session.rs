@@ -4,7 +4,7 @@
 //! - `read` receives the agent's messages. It echoes heartbeats at once, even while the store is slow.
 //! - `store` writes the agent's reports into the store.
 //! - `send` sends pods (from the cache's watch), their NetworkPolicies, and acknowledgements.
-//! - `send_tables` sends routes, Services, the table of the gateway and the addresses of API servers.
+//! - `send_tables` sends changes of routes, Services, the table of the gateway and the addresses of API servers.
 //! - `renewals` renews the lease that lets the node run movable pods, see [`super::lease`].
 //! - `grant` grants resizes of pods that wait for free resources.
 //! - [`wakes::run`] wakes stopped workloads.
@@ -49,13 +49,14 @@ use tokio_stream::wrappers::ReceiverStream;
 use tonic::Status;
 
 use crate::{
-    RouteTable,
+    RouteTables,
     gateway::{AgentGateway, GatewayTables},
     lease::Renewals,
     moving_addresses::{self, AddressLists},
     network::{AgentRules, RuleTables},
     old_pods,
     outage::{self, CONNECTED},
+    peers,
     policies::{AgentPolicies, OldAgent, PolicyTables},
     pressure::follow_pressure,
     register::connected_status,
@@ -63,7 +64,7 @@ use crate::{
     routes::AgentRoutes,
     shutdown,
     sources::Sources,
-    wakes,
+    stages, wakes,
 };
 
 /// The messages to the agent.
@@ -92,7 +93,7 @@ pub struct Shared {
     /// Takes the name of each node whose session begins.
     pub begun_sessions: mpsc::Sender<String>,
     /// Routes to all nodes.
-    pub routes: watch::Receiver<Arc<RouteTable>>,
+    pub routes: RouteTables,
     /// The Services.
     pub rules: RuleTables,
     /// The NetworkPolicies.
@@ -346,9 +347,16 @@ impl Session<'_> {
         }
     }
 
-    /// Sends the snapshot of the node's pods, and then everything else.
+    /// Sends the routes and rules, the snapshot of the node's pods, and then everything else.
     async fn send(&self, slot: &mut SessionSlot, mut pods: Subscription, tables: AgentTables) -> Option<Status> {
-        let AgentTables { routes, mut rules, mut policies, gateway } = tables;
+        let AgentTables { mut routes, mut rules, mut policies, gateway } = tables;
+        // The first pods must find the other nodes. The table may lag behind the cache, and an earlier stage would let
+        // the agent send plain packets.
+        let (cache, mut route_tables) = (&self.shared.registry.cache, self.shared.routes.clone());
+        let current =
+            route_tables.wait_for(|table| table.as_ref().is_some_and(|table| table.stage == cache.encryption_stage()));
+        let table = current.await.ok().and_then(|table| table.clone())?;
+        self.send_all([routes.update(table, self.node)]).await?;
         // The first pods must find the names of Services, and their policies.
         if let (Some(rules), Some(policies)) = (&mut rules, &mut policies) {
             let mut first = rules.next().await;
@@ -370,7 +378,7 @@ impl Session<'_> {
         // As in `run`, only the loop that was woken is polled. So a change of a pod does not poll the tables.
         let mut loops: FuturesUnordered<BoxFuture<'_, Option<Status>>> = FuturesUnordered::new();
         loops.push(Box::pin(self.send_changes(slot, pods, sources, policies)));
-        loops.push(Box::pin(self.send_tables(routes, rules, gateway)));
+        loops.push(Box::pin(self.send_tables((route_tables, routes), rules, gateway)));
         loops.next().await.flatten()
     }
 
@@ -408,13 +416,10 @@ impl Session<'_> {
 
     async fn send_tables(
         &self,
-        mut agent_routes: AgentRoutes,
+        (mut routes, mut agent_routes): (RouteTables, AgentRoutes),
         mut rules: Option<AgentRules>,
         mut gateway: Option<AgentGateway>,
     ) -> Option<Status> {
-        // The clone reports the present table as changed, because nobody has read the original receiver. So each
-        // session sends the table at its start.
-        let mut routes = self.shared.routes.clone();
         let mut addresses = gateway.is_some().then(|| self.shared.addresses.clone());
         if let Some(addresses) = &mut addresses {
             addresses.mark_changed();
@@ -430,7 +435,10 @@ impl Session<'_> {
             let message = tokio::select! {
                 biased;
                 Ok(()) = routes.changed() => {
-                    let table = Arc::clone(&routes.borrow_and_update());
+                    let table = routes.borrow_and_update().clone()?;
+                    if table.lacks_peer(self.node) && self.has_lost_network() {
+                        return Some(Status::unavailable("the node's key was lost in the store: register again"));
+                    }
                     agent_routes.update(table, self.node)
                 }
                 Some(message) = OptionFuture::from(rules.as_mut().map(AgentRules::next)) => message,
@@ -447,6 +455,13 @@ impl Session<'_> {
             };
             self.send_all([message]).await?;
         }
+    }
+
+    /// Whether an API server of an earlier release has written the node, and so has dropped `status.network`.
+    fn has_lost_network(&self) -> bool {
+        let entry = self.shared.registry.cache.get(Kind::Node, self.node);
+        let has_lost = |node: &Node| node.network().is_none() && stages::can_encrypt(node);
+        entry.is_some_and(|entry| entry.object.as_node().is_some_and(has_lost))
     }
 
     /// `None`: the stream has ended.
@@ -548,7 +563,7 @@ impl Session<'_> {
     }
 
     async fn store_node(&self, reported: Option<&NodeStatus>) -> Result<(), ApiError> {
-        let now = self.shared.registry.now();
+        let (now, table) = (self.shared.registry.now(), self.shared.routes.borrow().clone());
         let (mut silent_seconds, mut was_shut_down) = (None, false);
         let written =
             self.shared.registry.modify_without_admission_while(Kind::Node, self.node, Some(self.guard), |object| {
@@ -559,6 +574,7 @@ impl Session<'_> {
                 let status = match reported {
                     Some(reported) => {
                         let status = crate::extended_resources::with_stored(reported.clone(), old.status());
+                        let status = peers::after_report(status, old, table.as_deref());
                         connected_status(status, Some(old.status()), now)
                     }
                     // A session has begun. The node's last status still holds, but the node is not silent any more.

@@ -8,6 +8,7 @@ use minipod_apiserver_grpc::{
     REQUEST_LIMIT_BYTES,
     cluster_keys::ClusterKeysApi,
     encoded,
+    encryption::EncryptionApi,
     explaining::ExplainingApi,
     gateway::GatewayApi,
     identities::IdentitiesApi,
@@ -34,13 +35,14 @@ use minipod_proto::{
     FILE_DESCRIPTOR_SET,
     v1::{
         backup_care_server::BackupCareServer, claim_data_server::ClaimDataServer,
-        cluster_keys_server::ClusterKeysServer, explaining_server::ExplainingServer, gateway_server::GatewayServer,
-        identities_server::IdentitiesServer, images_server::ImagesServer, inspections_server::InspectionsServer,
-        key_peers_server::KeyPeersServer, node_access_server::NodeAccessServer, node_images_server::NodeImagesServer,
-        node_pages_server::NodePagesServer, node_volumes_server::NodeVolumesServer, pod_access_server::PodAccessServer,
-        relays_server::RelaysServer, scheduling_server::SchedulingServer, store_admin_server::StoreAdminServer,
-        stores_server::StoresServer, timelines_server::TimelinesServer, usage_server::UsageServer,
-        versions_server::VersionsServer, workloads_server::WorkloadsServer,
+        cluster_keys_server::ClusterKeysServer, encryption_server::EncryptionServer,
+        explaining_server::ExplainingServer, gateway_server::GatewayServer, identities_server::IdentitiesServer,
+        images_server::ImagesServer, inspections_server::InspectionsServer, key_peers_server::KeyPeersServer,
+        node_access_server::NodeAccessServer, node_images_server::NodeImagesServer, node_pages_server::NodePagesServer,
+        node_volumes_server::NodeVolumesServer, pod_access_server::PodAccessServer, relays_server::RelaysServer,
+        scheduling_server::SchedulingServer, store_admin_server::StoreAdminServer, stores_server::StoresServer,
+        timelines_server::TimelinesServer, usage_server::UsageServer, versions_server::VersionsServer,
+        workloads_server::WorkloadsServer,
     },
 };
 use tokio::sync::mpsc;
@@ -137,6 +139,7 @@ pub fn services(
     services.add_service(ClaimDataServer::new(ClaimDataApi(Arc::clone(&parts.claim_data))));
     services.add_service(BackupCareServer::new(ClaimDataApi(Arc::clone(&parts.claim_data))));
     services.add_service(WorkloadsServer::new(WorkloadsApi(registry())));
+    services.add_service(EncryptionServer::new(EncryptionApi(registry())));
     services.add_service(VersionsServer::new(VersionsApi));
     services.add_service(NodeAccessServer::new(NodeAccessApi { tunnels: tunnels() }));
     services.add_service(StoresServer::new(stores.clone())).add_service(StoreAdminServer::new(stores));
@@ -172,7 +175,8 @@ pub fn services(
 fn nodes(parts: &Parts, shared: session::Shared) -> NodesApi {
     let heartbeat = (shared.grace / 3).min(Duration::from_secs(5));
     let heartbeat_ms = i64::try_from(heartbeat.as_millis()).unwrap_or(5_000);
-    let registrar = Registrar::new(Arc::clone(&parts.chain), Arc::clone(&parts.sessions), heartbeat_ms);
+    let registrar =
+        Registrar::new(Arc::clone(&parts.chain), Arc::clone(&parts.sessions), shared.routes.clone(), heartbeat_ms);
     let (access, tunnels) = (Arc::clone(&parts.chain.access), Arc::clone(&parts.tunnels));
     NodesApi { registrar, access, shared: Arc::new(shared), tunnels }
 }

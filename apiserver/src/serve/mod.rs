@@ -50,7 +50,7 @@ use minipod_apiserver_claim_data as claim_data;
 use minipod_apiserver_grpc::usage::UsageApi;
 use minipod_apiserver_ingress::table::GatewayTable;
 use minipod_apiserver_members::{Members, cluster_keys::Keeper};
-use minipod_apiserver_nodes::{RouteTable, session::Shared};
+use minipod_apiserver_nodes::session::Shared;
 use minipod_apiserver_outbound::Outbound;
 use minipod_apiserver_pki::PkiSlot;
 use minipod_apiserver_tunnels::{
@@ -353,7 +353,7 @@ impl Parts {
         let cache = || Arc::clone(&self.registry.cache);
         let storage = || self.registry.storage.clone();
         let (sessions, recorder) = (|| Arc::clone(&self.sessions), || self.chain.recorder.clone());
-        let (table, routes) = watch::channel(Arc::new(RouteTable::new(Vec::new())));
+        let (table, routes) = watch::channel(None);
 
         tokio::spawn(feed::follow(cache(), storage(), shutdown.clone()));
         tasks::spawn(tasks::settings::run(registry(), sessions(), recorder(), config.settings.clone()), shutdown);

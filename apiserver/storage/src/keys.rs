@@ -17,6 +17,10 @@ const CORE: &str = "core";
 /// Key of the cluster's settings, see `minipod_apiserver_write::settings`.
 pub const SETTINGS: &str = "/minipod/settings";
 
+/// Key of the stage of the encryption between nodes. It is no part of [`SETTINGS`], because API servers of earlier
+/// releases would drop it from that record.
+pub const ENCRYPTION_STAGE: &str = "/minipod/network/stage";
+
 /// The key that each creation of a VolumeAttachment compares and writes. Its value is empty.
 pub const ATTACHMENTS: &str = "/minipod/attachments";
 
@@ -45,6 +49,8 @@ pub enum Parsed<'a> {
     ConflictKey(&'a str),
     /// The record that says which API server runs the controllers.
     Leader,
+    /// The stage of the encryption between nodes.
+    EncryptionStage,
     /// A key that this version does not know.
     Unknown,
 }
@@ -181,6 +187,7 @@ pub fn parse(key: &[u8]) -> Parsed<'_> {
         "podcidrs" => Parsed::PodCidr(rest),
         "rules" if rest == "announced" => Parsed::RegisteredRules,
         "controllers" if rest == "leader" => Parsed::Leader,
+        "network" if rest == "stage" => Parsed::EncryptionStage,
         "turns" => Parsed::ConflictKey(rest),
         DOCUMENTS => {
             let Some((group, (plural, key))) =
@@ -319,6 +326,7 @@ mod tests {
         assert_eq!(parse(&node_identity("n")), Parsed::NodeIdentity("n"));
         assert_eq!(parse(&registered_rules()), Parsed::RegisteredRules);
         assert_eq!(parse(&conflict_key(7)), Parsed::ConflictKey("07"));
+        assert_eq!(parse(ENCRYPTION_STAGE.as_bytes()), Parsed::EncryptionStage);
         assert_eq!(parse(b"/minipod/rules/else"), Parsed::Unknown);
         assert_eq!(parse(b"/minipod/widgets/a"), Parsed::Unknown);
         assert_eq!(parse(b"/minipod/"), Parsed::Unknown);

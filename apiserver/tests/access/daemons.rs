@@ -116,7 +116,7 @@ async fn only_an_administrator_gives_a_node_a_restricted_label() {
         agent(&secure, "a").register(RegisterRequest { node: Some(node), ..RegisterRequest::default() }).await
     };
     let zone = "node-restriction.kubernetes.io/zone";
-    for key in [zone, "shop.node-restriction.kubernetes.io/zone"] {
+    for key in [zone, "shop.node-restriction.kubernetes.io/zone", "minipod.dev/relay"] {
         let refusal = register(key, "safe").await.expect_err("a reserved label");
         assert!(refusal.code() == Code::PermissionDenied && refusal.message().contains(key), "{refusal}");
     }

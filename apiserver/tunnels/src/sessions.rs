@@ -46,7 +46,8 @@ impl Identity {
     #[must_use]
     pub fn summary(&self, nodes: Vec<String>) -> ReplicaSummary {
         let Identity { address, relay, key, secure, second, flags, .. } = self.clone();
-        ReplicaSummary { address, nodes, relay, key, secure, second, flags, knows_additions: true }
+        let (knows_additions, knows_encryption) = (true, true);
+        ReplicaSummary { address, nodes, relay, key, secure, second, flags, knows_additions, knows_encryption }
     }
 
     /// The identity of a starting server, with a random id and a random secret.

@@ -203,7 +203,7 @@ impl Agent {
         }
         let every = Duration::from_millis(u64::try_from(registered.heartbeat_interval_ms)?.max(100));
         let mut heartbeats = super::heartbeats::every(every);
-        let (mut sequence, mut has_routes) = (0, false);
+        let mut sequence = 0;
         loop {
             // All arms are cancel safe.
             tokio::select! {
@@ -211,10 +211,9 @@ impl Agent {
                     let mut message = message?.ok_or("the API server ended the session")?;
                     if let Some(routes) = message.routes.take() {
                         self.routes_version = routes.version;
-                        // The routes come after the snapshot of the pods.
-                        if !std::mem::replace(&mut has_routes, true) {
-                            self.totals.sessions.fetch_add(1, Relaxed);
-                        }
+                    }
+                    if message.snapshot.is_some() {
+                        self.totals.sessions.fetch_add(1, Relaxed);
                     }
                     self.receive(message, &sender);
                 }

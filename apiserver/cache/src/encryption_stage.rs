@@ -1,0 +1,42 @@
+//! The record with the stage of the encryption between nodes. Its value is the stage's name.
+
+use minipod_proto::v1::EncryptionStage;
+
+use crate::Cache;
+
+/// The cluster's stage, as the store has it.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct StoredStage {
+    /// `Unspecified` if the record is damaged, or from a newer release. Agents then keep their stage.
+    pub stage: EncryptionStage,
+    /// The revision of the record; 0 without one.
+    pub revision: i64,
+}
+
+/// A cluster without the record has never encrypted.
+impl Default for StoredStage {
+    fn default() -> StoredStage {
+        StoredStage { stage: EncryptionStage::Off, revision: 0 }
+    }
+}
+
+impl StoredStage {
+    /// Reads the record's value.
+    #[must_use]
+    pub fn decode(value: &[u8], revision: i64) -> StoredStage {
+        let stage = EncryptionStage::ALL.into_iter().find(|stage| stage.name().as_bytes() == value);
+        StoredStage { stage: stage.unwrap_or(EncryptionStage::Unspecified), revision }
+    }
+}
+
+impl Cache {
+    /// The stage of the encryption between nodes. It is Off in a cache that has not read the store yet.
+    pub fn encryption_stage(&self) -> StoredStage {
+        self.read().encryption_stage
+    }
+
+    /// Waits until [`Cache::encryption_stage`] may have changed. Only one task may wait. Cancel safe.
+    pub async fn encryption_stage_changed(&self) {
+        self.encryption_stage.notified().await;
+    }
+}

@@ -1,0 +1,231 @@
+//! Checks a node's claims in `status.network`, adds the facts that only the API server knows, and describes the node
+//! for the WireGuard of the others.
+
+use std::net::{IpAddr, SocketAddr};
+
+use minipod_apiserver_storage::{error::ApiError, keys};
+use minipod_proto::{
+    Resource, base64,
+    encryption::{MAX_ADDRESSES, MAX_PATHS, is_relay},
+    problem::Problem,
+    v1::{Node, NodeNetwork, NodeStatus, WireGuardPeer},
+};
+
+use crate::{RouteTable, control_plane};
+
+/// The end of each message about two nodes with one key.
+pub(crate) const SHARED_KEY_REMEDY: &str = "delete the node that does not exist any more, or remove the file \
+     wireguard.key from the data directory of one agent and restart that agent";
+/// Maximum length of a text that a node writes, in bytes.
+const MAX_TEXT_BYTES: usize = 4_096;
+
+/// Checks the claims of the node `name`. `stored` has its last valid ones. `table` has the keys of the other nodes,
+/// unless the stage is Off.
+///
+/// # Errors
+/// With all invalid fields, or with the node that has the key.
+pub(crate) fn check(
+    name: &str,
+    claimed: &NodeNetwork,
+    stored: Option<&NodeNetwork>,
+    table: Option<&RouteTable>,
+) -> Result<(), ApiError> {
+    ApiError::unless_valid(problems(claimed))?;
+    // A node must not lose its own key because another node has copied that key.
+    let is_new = stored.is_none_or(|stored| stored.public_key != claimed.public_key);
+    match table.filter(|_| is_new).and_then(|table| table.other_owner(&claimed.public_key, name)) {
+        Some(owner) => Err(ApiError::Precondition(format!(
+            "status.network.publicKey: node {owner} has this key already: {SHARED_KEY_REMEDY}"
+        ))),
+        None => Ok(()),
+    }
+}
+
+fn problems(network: &NodeNetwork) -> Vec<Problem> {
+    let mut problems = Vec::new();
+    let mut refuse = |field: &str, value: &str, wanted: &str| {
+        problems.push(Problem::found(format!("status.network.{field}"), value, wanted));
+    };
+    // An agent that cannot write its key has none, and names that as its problem.
+    if !network.public_key.is_empty() && !is_key(&network.public_key) {
+        refuse("publicKey", &network.public_key, "want 32 bytes in base64 that are not all zero");
+    }
+    if !(1..=65_535).contains(&network.port) {
+        refuse("port", &network.port.to_string(), "want a port from 1 to 65535");
+    }
+    for (field, count, limit) in
+        [("addresses", network.addresses.len(), MAX_ADDRESSES), ("paths", network.paths.len(), MAX_PATHS)]
+    {
+        if count > limit {
+            refuse(field, &count.to_string(), &format!("want at most {limit} entries"));
+        }
+    }
+    for address in network.addresses.iter().take(MAX_ADDRESSES).filter(|address| for_others(address).is_none()) {
+        refuse("addresses", address, "want an IP address that other machines can call");
+    }
+    let relays = network.paths.iter().map(|path| &path.relay).filter(|relay| !relay.is_empty());
+    let mut names = network.paths.iter().map(|path| &path.node).chain(relays);
+    if let Some(name) = names.find(|name| keys::check_name("", name).is_err()) {
+        refuse("paths", name, "want the name of a node");
+    }
+    for (field, text) in [("problem", &network.problem), ("implementation", &network.implementation)] {
+        if text.len() > MAX_TEXT_BYTES {
+            refuse(field, text, &format!("want at most {MAX_TEXT_BYTES} bytes"));
+        }
+    }
+    problems
+}
+
+/// Each key has one valid text, so that equal keys have equal texts.
+fn is_key(text: &str) -> bool {
+    base64::decode(text).is_some_and(|key| key.len() == 32 && key != [0; 32] && base64::encode(&key) == text)
+}
+
+fn for_others(address: &str) -> Option<IpAddr> {
+    let address = address.parse::<IpAddr>().ok()?.to_canonical();
+    (!address.is_loopback() && !address.is_unspecified() && !address.is_multicast()).then_some(address)
+}
+
+/// Fills in the API server's fields of a node that registers from the address `source`. `known` is the stored node.
+pub(crate) fn note_registration(given: &mut Node, known: Option<&Node>, source: Option<IpAddr>, servers: &[String]) {
+    let source = source.map(|source| source.to_canonical());
+    let is_local = source.is_some_and(control_plane::is_of_this_machine);
+    let has_api_server = known.and_then(Node::network).is_some_and(|network| network.has_api_server)
+        || (is_local && control_plane::names_this_machine(given, servers));
+    let registered_from = source.map(|source| source.to_string()).unwrap_or_default();
+    // A connection from this machine may have come through a proxy, so its address says nothing about the node.
+    let seen_address = if is_local { String::new() } else { registered_from.clone() };
+    let facts = NodeNetwork { seen_address, registered_from, has_api_server, ..NodeNetwork::default() };
+    add_facts(given.status_mut(), &facts);
+}
+
+/// The status that an agent reports, with the API server's fields of the stored node. Invalid claims stay as they are
+/// stored, so that the rest of the status is written. Only a registration adds the field, because it brings the facts.
+pub(crate) fn after_report(mut reported: NodeStatus, stored: &Node, table: Option<&RouteTable>) -> NodeStatus {
+    if let (Some(claimed), Some(facts)) = (reported.network.as_deref(), stored.network()) {
+        match check(stored.name(), claimed, Some(facts), table) {
+            Ok(()) => {
+                add_facts(&mut reported, facts);
+                return reported;
+            }
+            Err(error) => tracing::warn!(node = stored.name(), %error, "a part of a node's report is refused"),
+        }
+    }
+    NodeStatus { network: stored.status().network.clone(), ..reported }
+}
+
+/// Copies the API server's fields from `facts`, whatever the agent has written there.
+fn add_facts(status: &mut NodeStatus, facts: &NodeNetwork) {
+    let Some(network) = status.network.as_deref_mut() else { return };
+    network.registered_from.clone_from(&facts.registered_from);
+    network.has_api_server = facts.has_api_server;
+    let is_own = network.addresses.contains(&facts.seen_address);
+    network.seen_address = if is_own { String::new() } else { facts.seen_address.clone() };
+    // A node that names its router's address says that the router passes packets on, as with 1:1 NAT.
+    let is_named = status.addresses.iter().any(|named| named.address == network.seen_address);
+    network.is_behind_nat |= !network.seen_address.is_empty() && !is_named;
+}
+
+/// The node as a peer of the others; `None` if it has no key.
+#[must_use]
+pub fn peer(node: &Node) -> Option<WireGuardPeer> {
+    let network = node.network().filter(|network| !network.public_key.is_empty())?;
+    let port = u16::try_from(network.port).ok()?;
+    let own = network.addresses.iter().map(String::as_str);
+    // An operator has stated such an address, so it comes first.
+    let translated = node.address("InternalIP").filter(|named| own.clone().all(|address| address != *named));
+    let mut endpoints = Vec::new();
+    for address in translated.into_iter().chain([network.seen_address.as_str()]).chain(own).filter_map(for_others) {
+        let endpoint = SocketAddr::new(address, port).to_string();
+        if !endpoints.contains(&endpoint) {
+            endpoints.push(endpoint);
+        }
+    }
+    Some(WireGuardPeer {
+        public_key: network.public_key.clone(),
+        endpoints,
+        is_relay: is_relay(node),
+        is_behind_nat: network.is_behind_nat,
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use minipod_proto::v1::{NodeAddress, NodePath};
+
+    use super::*;
+
+    fn network(own: &str) -> NodeNetwork {
+        let addresses = own.split_whitespace().map(str::to_owned).collect();
+        NodeNetwork { public_key: base64::encode(&[7; 32]), port: 7657, addresses, ..NodeNetwork::default() }
+    }
+
+    fn node(named: &str, network: NodeNetwork) -> Node {
+        let mut node = Node::default();
+        node.status_mut().addresses = vec![NodeAddress { r#type: "InternalIP".into(), address: named.into() }];
+        node.status_mut().network = Some(Box::new(network));
+        node
+    }
+
+    #[test]
+    fn the_source_of_a_registration_shows_nat() {
+        // The InternalIP, the machine's addresses, and the source; then the hosts of the endpoints.
+        for (named, own, source, hosts, is_behind_nat) in [
+            ("203.0.113.1", "203.0.113.1", "203.0.113.1", "203.0.113.1", false),
+            ("203.0.113.1", "203.0.113.1", "::ffff:203.0.113.1", "203.0.113.1", false),
+            ("203.0.113.1", "203.0.113.1 2001:db8::1", "2001:db8::1", "203.0.113.1 [2001:db8::1]", false),
+            ("10.0.0.5", "10.0.0.5", "203.0.113.9", "203.0.113.9 10.0.0.5", true),
+            ("203.0.113.9", "10.0.0.5", "203.0.113.9", "203.0.113.9 10.0.0.5", false),
+            ("10.0.0.5", "10.0.0.5", "127.0.0.1", "10.0.0.5", false),
+            ("127.0.0.1", "", "::ffff:127.0.0.1", "", false),
+        ] {
+            let mut node = node(named, network(own));
+            let reported = node.status().clone();
+            note_registration(&mut node, None, source.parse().ok(), &[]);
+            let peer = peer(&node).expect("a peer");
+            let endpoints: Vec<String> = hosts.split_whitespace().map(|host| format!("{host}:7657")).collect();
+            assert_eq!((peer.endpoints, peer.is_behind_nat), (endpoints, is_behind_nat), "{named} from {source}");
+            assert_eq!(&after_report(reported, &node, None), node.status(), "{named} from {source}");
+        }
+    }
+
+    #[test]
+    fn a_node_cannot_write_the_fields_of_the_api_server() {
+        let server = "203.0.113.1".to_owned();
+        let claimed =
+            NodeNetwork { has_api_server: true, registered_from: server.clone(), seen_address: server, ..network("") };
+        let mut node = node("203.0.113.1", claimed);
+        let reported = node.status().clone();
+        note_registration(&mut node, None, "203.0.113.2".parse().ok(), &["203.0.113.1:6443".to_owned()]);
+        let stored = node.network().expect("kept");
+        assert!(!stored.has_api_server && stored.registered_from == "203.0.113.2", "{stored:?}");
+        assert_eq!(&after_report(reported, &node, None), node.status());
+    }
+
+    #[test]
+    fn invalid_claims_are_named_and_not_stored() {
+        let valid = || network("203.0.113.1");
+        let with_key = |public_key: String| NodeNetwork { public_key, ..valid() };
+        let path = |node: &str| NodePath { node: node.into(), ..NodePath::default() };
+        assert!(problems(&with_key(String::new())).is_empty());
+        for (claimed, field) in [
+            (with_key(base64::encode(&[7; 31])), "publicKey"),
+            (with_key(base64::encode(&[0; 32])), "publicKey"),
+            (with_key(valid().public_key + "\n"), "publicKey"),
+            (NodeNetwork { port: 0, ..valid() }, "port"),
+            (NodeNetwork { port: 65_536, ..valid() }, "port"),
+            (network("10.0.0.1 10.0.0.2 10.0.0.3 10.0.0.4 10.0.0.5"), "addresses"),
+            (network("::ffff:127.0.0.1"), "addresses"),
+            (network("example.com"), "addresses"),
+            (NodeNetwork { paths: vec![path("a"); MAX_PATHS + 1], ..valid() }, "paths"),
+            (NodeNetwork { paths: vec![path("a\u{1b}")], ..valid() }, "paths"),
+            (NodeNetwork { problem: "x".repeat(MAX_TEXT_BYTES + 1), ..valid() }, "problem"),
+        ] {
+            let fields: Vec<String> = problems(&claimed).into_iter().map(|problem| problem.path).collect();
+            assert_eq!(fields, [format!("status.network.{field}")], "{claimed:?}");
+            let stored = node("203.0.113.1", valid());
+            let reported = node("203.0.113.1", claimed).status().clone();
+            assert_eq!(&after_report(reported, &stored, None), stored.status());
+        }
+    }
+}

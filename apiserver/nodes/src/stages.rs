@@ -1,0 +1,209 @@
+//! Reads and changes the stage of the encryption between nodes. Only nodes in neighbouring stages reach each other, so
+//! the cluster takes a step only when all nodes have followed the last one.
+
+use std::{collections::BTreeMap, time::Duration};
+
+use minipod_apiserver_cache::{Cache, StoredStage};
+use minipod_apiserver_storage::{CommitOutcome, Guard, KeyWrite, Storage, error::ApiError, keys};
+use minipod_apiserver_write::registry::Registry;
+use minipod_proto::{
+    Kind, Resource,
+    encryption::is_absent,
+    features,
+    v1::{EncryptionStage, Node},
+};
+
+/// An API server whose last summary is older than this does not run any more.
+const LONGEST_SILENCE: Duration = Duration::from_secs(20);
+/// Maximum number of nodes that a refusal names for one reason.
+const MAX_NAMED: usize = 5;
+
+/// Reads the stage from the store.
+///
+/// # Errors
+/// When the store cannot be read.
+pub async fn read(storage: &Storage) -> Result<StoredStage, ApiError> {
+    let (item, _) = storage.get(keys::ENCRYPTION_STAGE).await?;
+    Ok(item.map(|item| StoredStage::decode(&item.value, item.revision)).unwrap_or_default())
+}
+
+/// Moves the cluster to the stage `wanted`.
+///
+/// # Errors
+/// When the cluster is not ready for that step, or the store cannot be written.
+pub async fn set(registry: &Registry, wanted: EncryptionStage, ignores_absent_nodes: bool) -> Result<(), ApiError> {
+    loop {
+        registry.catch_up().await?;
+        let StoredStage { stage: present, revision } = registry.cache.encryption_stage();
+        if present == wanted {
+            return Ok(());
+        }
+        let entries = registry.cache.all(Kind::Node);
+        let nodes: Vec<&Node> = entries.iter().filter_map(|entry| entry.object.as_node()).collect();
+        let step = StageStep { present, wanted, ignores_absent_nodes };
+        if let Some(refusal) = step.refusal(&nodes, &old_servers(&registry.cache)) {
+            return Err(ApiError::Precondition(refusal));
+        }
+        let write = KeyWrite::Put(keys::ENCRYPTION_STAGE.into(), wanted.name().into());
+        let outcome = registry.storage.txn(vec![Guard::new(keys::ENCRYPTION_STAGE, revision)], vec![write]).await?;
+        if matches!(outcome, CommitOutcome::Done { .. }) {
+            tracing::info!(from = present.name(), to = wanted.name(), "the stage of encryption has changed");
+            return Ok(());
+        }
+    }
+}
+
+/// The addresses of the running API servers that know no stages.
+fn old_servers(cache: &Cache) -> Vec<String> {
+    let replicas = cache.replicas().into_values();
+    let old = replicas.filter(|seen| !seen.knows_encryption && seen.at.elapsed() < LONGEST_SILENCE);
+    let mut addresses: Vec<String> =
+        old.map(|seen| if seen.secure.is_empty() { seen.address } else { seen.secure }).collect();
+    addresses.sort();
+    addresses
+}
+
+/// A change of the stage that an administrator asks for.
+#[derive(Clone, Copy)]
+struct StageStep {
+    present: EncryptionStage,
+    wanted: EncryptionStage,
+    ignores_absent_nodes: bool,
+}
+
+impl StageStep {
+    /// All reasons against the step, with their remedies; `None` if the cluster may take it.
+    fn refusal(self, nodes: &[&Node], old_servers: &[String]) -> Option<String> {
+        let next = self.present.next_towards(self.wanted);
+        if let Some(next) = next.filter(|next| *next != self.wanted && !nodes.is_empty()) {
+            let [present, wanted, next] = [self.present, self.wanted, next].map(EncryptionStage::name);
+            return Some(format!("the cluster is in the stage {present}, and reaches {wanted} only through {next}"));
+        }
+        let mut reasons = Vec::new();
+        let is_upwards = self.wanted > self.present.max(EncryptionStage::Off);
+        if is_upwards {
+            reasons.extend(old_servers.iter().map(|server| {
+                format!("the API server at {server} is too old to encrypt: upgrade it, or stop it and wait 20 s")
+            }));
+            reasons.extend(shared_key(nodes));
+        }
+        // Nothing depends on the devices before the nodes send through them.
+        if self.wanted != EncryptionStage::Off {
+            let counted = nodes.iter().filter(|node| !(self.ignores_absent_nodes && is_absent(node)));
+            let obstacles: Vec<String> = counted.filter_map(|node| self.obstacle(node, is_upwards)).collect();
+            let more = obstacles.len().saturating_sub(MAX_NAMED);
+            reasons.extend(obstacles.into_iter().take(MAX_NAMED));
+            reasons.extend((more > 0).then(|| format!("further nodes that are not ready for this step: {more}")));
+        }
+        (!reasons.is_empty()).then(|| reasons.join("; "))
+    }
+
+    /// Why this node keeps the cluster from taking the step.
+    fn obstacle(self, node: &Node, is_upwards: bool) -> Option<String> {
+        let (name, reached) = (node.name(), node.encryption_stage());
+        let is_too_old = is_upwards && !can_encrypt(node);
+        // On the way back, a node that has never reached the present stage is ahead of the others.
+        let lags = if is_upwards { reached < self.present } else { reached > self.present };
+        let problem = node.network().map(|network| network.problem.as_str()).filter(|problem| !problem.is_empty());
+        let present = self.present.name();
+        if !is_too_old && !lags {
+            None
+        } else if is_absent(node) {
+            let state = if is_too_old { "has an agent that is too old to encrypt" } else { "has not followed" };
+            Some(format!(
+                "node {name} is out of contact and {state}: start it, delete it, or use --ignore-absent-nodes"
+            ))
+        } else if is_too_old {
+            Some(format!("the agent of node {name} is too old to encrypt: upgrade it, or delete the node"))
+        } else if let Some(problem) = problem {
+            Some(format!("node {name} cannot reach the stage {present}: {problem}"))
+        } else {
+            Some(format!("node {name} is in the stage {}, and has not reached {present} yet: wait", reached.name()))
+        }
+    }
+}
+
+/// An API server of an earlier release drops `status.network` when it writes a node, and keeps the features.
+pub(crate) fn can_encrypt(node: &Node) -> bool {
+    node.network().is_some() || node.status().declared_features.iter().any(|name| name == features::ENCRYPTION)
+}
+
+/// Names the first two nodes with the same key. A plain cluster accepts them, such as a machine with a new name.
+fn shared_key(nodes: &[&Node]) -> Option<String> {
+    let mut owners = BTreeMap::new();
+    nodes.iter().find_map(|node| {
+        let key = node.network().map(|network| &network.public_key).filter(|key| !key.is_empty())?;
+        let (first, second) = (owners.insert(key, node.name())?, node.name());
+        Some(format!("nodes {first} and {second} have the same key: {}", crate::peers::SHARED_KEY_REMEDY))
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use minipod_proto::v1::{
+        EncryptionStage::{Off, On, Prepared, Sending, Unspecified},
+        NodeNetwork, Time,
+    };
+
+    use super::*;
+
+    /// A node from a word such as `Prepared`, `old` or `absent-Off`.
+    fn node((index, word): (usize, &str)) -> Node {
+        let mut node = Node::default();
+        node.meta_mut().name = format!("n{index}");
+        if word.starts_with("absent-") {
+            node.status_mut().set_condition("Ready", "Unknown", "", "", Time::default());
+        }
+        if word == "dropped" {
+            node.status_mut().declared_features.push(features::ENCRYPTION.into());
+        }
+        let stage = EncryptionStage::ALL.into_iter().find(|stage| word.ends_with(stage.name()));
+        node.status_mut().network = stage.map(|stage| {
+            let public_key = if word.starts_with("copy-") { "key0".to_owned() } else { format!("key{index}") };
+            let problem = if word.starts_with("stuck-") { "install wireguard-go" } else { "" }.to_owned();
+            Box::new(NodeNetwork { stage: stage.into(), public_key, problem, ..NodeNetwork::default() })
+        });
+        node
+    }
+
+    fn refusal(step: StageStep, words: &str, old_servers: &[String]) -> String {
+        let nodes: Vec<Node> = words.split_whitespace().enumerate().map(node).collect();
+        step.refusal(&Vec::from_iter(&nodes), old_servers).unwrap_or_default()
+    }
+
+    #[test]
+    fn a_step_needs_all_nodes_in_the_present_stage() {
+        for (present, wanted, nodes, ignores_absent_nodes, want) in [
+            (Off, On, "", false, ""),
+            (Off, On, "Off", false, "reaches On only through Prepared"),
+            (On, Off, "On", true, "reaches Off only through Sending"),
+            (Off, Prepared, "Off absent-Off dropped", false, ""),
+            (Off, Prepared, "Off old", true, "the agent of node n1 is too old"),
+            (Off, Prepared, "Off absent-old", false, "n1 is out of contact and has an agent that is too old"),
+            (Off, Prepared, "Off absent-old", true, ""),
+            (Off, Prepared, "Off Off copy-Off", false, "nodes n0 and n2 have the same key"),
+            (Prepared, Sending, "Prepared Off", true, "n1 is in the stage Off, and has not reached Prepared"),
+            (Prepared, Sending, "dropped", false, "n0 is in the stage Off"),
+            (Prepared, Sending, "stuck-Off", false, "n0 cannot reach the stage Prepared: install wireguard-go"),
+            (Prepared, Sending, "Prepared absent-Off", false, "--ignore-absent-nodes"),
+            (Prepared, Sending, "Prepared absent-Off", true, ""),
+            (Prepared, Sending, "Off Off Off Off Off Off Off", false, "not ready for this step: 2"),
+            (Sending, On, "Sending On", false, ""),
+            (On, Sending, "On stuck-Off old copy-On", false, ""),
+            (Sending, Prepared, "Sending On", false, "n1 is in the stage On"),
+            (Prepared, Off, "On old absent-Sending", false, ""),
+            (Unspecified, On, "On", false, ""),
+        ] {
+            let got = refusal(StageStep { present, wanted, ignores_absent_nodes }, nodes, &[]);
+            assert!(got.contains(want) && got.is_empty() == want.is_empty(), "{present:?} {wanted:?} {nodes}: {got}");
+        }
+    }
+
+    #[test]
+    fn an_old_server_closes_only_the_way_up() {
+        let old = ["192.0.2.1:6443".to_owned()];
+        let step = |present, wanted| StageStep { present, wanted, ignores_absent_nodes: true };
+        assert!(refusal(step(Off, On), "", &old).contains("the API server at 192.0.2.1:6443 is too old"));
+        assert_eq!(refusal(step(On, Sending), "On", &old), "");
+    }
+}

@@ -1,0 +1,232 @@
+//! Tests of the stages of encryption and of the peers in the table of routes, with a real etcd. The test plays the
+//! nodes' agents.
+
+use minipod_apiserver_cache::ReplicaSummary;
+use minipod_apiserver_storage::{KeyWrite, Storage, keys};
+use minipod_proto::{
+    Kind, Resource, base64,
+    encryption::{RELAY_LABEL, is_relay},
+    features,
+    v1::{
+        AgentHello, AgentMessage,
+        EncryptionStage::{self, Off, On, Prepared, Sending, Unspecified},
+        GetEncryptionStageRequest, Node, NodeAddress, NodeNetwork, NodePath, PatchRequest, RegisterRequest, Routes,
+        ServerMessage, SetEncryptionStageRequest, agent_message,
+        encryption_client::EncryptionClient,
+        server_message,
+    },
+};
+use prost::Message;
+use tokio::sync::mpsc;
+use tokio_stream::wrappers::ReceiverStream;
+use tonic::{Code, Status, Streaming};
+
+use crate::support::{Cluster, PATIENCE, Server, config, delete, eventually, get, node, register};
+
+/// The node `nNUMBER` with a key of its own, as its agent describes it.
+fn node_at(number: u8, address: &str) -> Node {
+    let mut node = node(&format!("n{number}"), "1", "1Gi", "10");
+    let status = node.status_mut();
+    status.addresses = vec![NodeAddress { r#type: "InternalIP".into(), address: address.into() }];
+    status.declared_features = vec![features::ENCRYPTION.into()];
+    let public_key = base64::encode(&[number; 32]);
+    status.network = Some(Box::new(NodeNetwork { stage: Off.into(), public_key, port: 7657, ..Default::default() }));
+    node
+}
+
+fn network(node: &mut Node) -> &mut NodeNetwork {
+    node.status_mut().network.as_mut().expect("a new agent")
+}
+
+async fn set(server: &Server, stage: EncryptionStage) -> Result<(), Status> {
+    let request = SetEncryptionStageRequest { stage: stage.into(), ignores_absent_nodes: false };
+    EncryptionClient::new(server.channel().await).set_stage(request).await.map(drop)
+}
+
+async fn stage(server: &Server) -> EncryptionStage {
+    let answer = EncryptionClient::new(server.channel().await).get_stage(GetEncryptionStageRequest {}).await;
+    answer.expect("the stage").into_inner().stage()
+}
+
+async fn try_register(server: &Server, node: Node) -> Result<(), Status> {
+    server.nodes().await.register(RegisterRequest { node: Some(node), ..RegisterRequest::default() }).await.map(drop)
+}
+
+#[track_caller]
+fn assert_refused(outcome: Result<(), Status>, code: Code, text: &str) {
+    let refusal = outcome.expect_err(text);
+    assert!(refusal.code() == code && refusal.message().contains(text), "{refusal}");
+}
+
+async fn stored(server: &Server, name: &str) -> Node {
+    let object = server.objects().await.get(get("Node", "", name)).await.expect("the node");
+    Node::try_from(object.into_inner()).expect("a node")
+}
+
+fn store_of(cluster: &Cluster) -> Storage {
+    Storage::connect(&[cluster.etcd.address()], &Default::default(), 128).expect("the store")
+}
+
+struct Agent {
+    node: Node,
+    send: mpsc::Sender<AgentMessage>,
+    receive: Streaming<ServerMessage>,
+}
+
+impl Agent {
+    /// Registers the node and opens its session. Returns the routes too, which must be the first message.
+    async fn join(server: &Server, node: Node) -> (Agent, Routes) {
+        register(server, node.clone()).await;
+        let (send, messages) = mpsc::channel(16);
+        let hello = AgentHello { node: node.name().into(), routes_version: Some(String::new()), ..Default::default() };
+        send.send(AgentMessage { message: Some(agent_message::Message::Hello(hello)) }).await.expect("room");
+        let session = server.nodes().await.session(ReceiverStream::new(messages)).await;
+        let mut agent = Agent { node, send, receive: session.expect("a session").into_inner() };
+        match agent.next().await.expect("a message") {
+            server_message::Message::Routes(routes) => (agent, routes),
+            other => panic!("{other:?} comes before the routes"),
+        }
+    }
+
+    async fn next(&mut self) -> Result<server_message::Message, Status> {
+        let message = tokio::time::timeout(PATIENCE, self.receive.message()).await.expect("a message in time")?;
+        Ok(message.and_then(|message| message.message).expect("the session goes on"))
+    }
+
+    /// Skips messages until routes fulfil the condition, or the session ends.
+    async fn routes(&mut self, condition: impl Fn(&Routes) -> bool) -> Result<Routes, Status> {
+        loop {
+            match self.next().await? {
+                server_message::Message::Routes(routes) if condition(&routes) => return Ok(routes),
+                _ => {}
+            }
+        }
+    }
+
+    /// Reports a change of the stage or of the paths, and waits until the server has stored it.
+    async fn report(&mut self, server: &Server, change: impl FnOnce(&mut NodeNetwork)) {
+        change(network(&mut self.node));
+        let message = Some(agent_message::Message::NodeStatus(self.node.status().clone()));
+        self.send.send(AgentMessage { message }).await.expect("a session");
+        let state = |node: &Node| node.network().map(|network| (network.stage, network.paths.clone()));
+        eventually("the report is stored", || async {
+            let stored = state(&stored(server, self.node.name()).await);
+            if stored == state(&self.node) { Ok(()) } else { Err(format!("{stored:?}")) }
+        })
+        .await;
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_cluster_takes_a_step_when_its_nodes_have_followed_the_last() {
+    let cluster = Cluster::start().await;
+    let (first, second) = (&cluster.server, Server::start(config(&cluster.etcd)).await);
+    let (mut agent, routes) = Agent::join(&second, node_at(1, "203.0.113.1")).await;
+    assert_eq!((stage(first).await, routes.encryption()), (Off, Off));
+    assert_refused(set(first, Unspecified).await, Code::InvalidArgument, "stage: found 0");
+    assert_refused(set(first, On).await, Code::FailedPrecondition, "only through Prepared");
+
+    let old_node = || node("old", "1", "1Gi", "10");
+    register(first, old_node()).await;
+    assert_refused(set(first, Prepared).await, Code::FailedPrecondition, "the agent of node old is too old");
+    first.objects().await.delete(delete("Node", "", "old")).await.expect("deleted");
+    let old_server = ReplicaSummary { secure: "203.0.113.7:6443".into(), knows_additions: true, ..Default::default() };
+    let store = store_of(&cluster);
+    store.put(vec![KeyWrite::Put(keys::replica("old"), old_server.encode_to_vec())]).await.expect("written");
+    assert_refused(set(first, Prepared).await, Code::FailedPrecondition, "203.0.113.7:6443 is too old");
+    store.put(vec![KeyWrite::Delete(keys::replica("old"))]).await.expect("deleted");
+
+    for (step, too_early) in [(Prepared, Some(Sending)), (Sending, Some(On)), (On, None), (Sending, Some(Prepared))] {
+        set(first, step).await.expect("the next stage");
+        set(&second, step).await.expect("the present stage");
+        agent.routes(|routes| routes.encryption() == step).await.expect("the other server follows");
+        if let Some(too_early) = too_early {
+            assert_refused(set(first, too_early).await, Code::FailedPrecondition, "node n1 is in the stage");
+        }
+        agent.report(first, |network| network.set_stage(step)).await;
+    }
+    assert_refused(try_register(first, old_node()).await, Code::FailedPrecondition, "node old is too old");
+    second.stop().await;
+
+    let restarted = Server::start(config(&cluster.etcd)).await;
+    assert_eq!(register(&restarted, agent.node.clone()).await.encryption(), Sending);
+    assert_eq!(Agent::join(&restarted, agent.node.clone()).await.1.encryption(), Sending);
+    restarted.stop().await;
+    set(first, Prepared).await.expect("the way back");
+    set(first, Off).await.expect("the last step waits for no node");
+    assert_eq!(stage(first).await, Off);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_join_is_one_change_of_the_table_and_a_report_of_paths_is_none() {
+    let cluster = Cluster::start().await;
+    let server = &cluster.server;
+    set(server, On).await.expect("a cluster without nodes takes any stage");
+    let (mut agent, first) = Agent::join(server, node_at(1, "203.0.113.1")).await;
+    assert_eq!(first.encryption(), On);
+    register(server, node_at(2, "203.0.113.2")).await;
+    let has_n2 = |routes: &Routes| routes.routes.iter().any(|route| route.node == "n2");
+    let before = agent.routes(has_n2).await.expect("routes");
+
+    let paths = vec![NodePath { node: "n2".into(), ..NodePath::default() }];
+    agent.report(server, |network| network.paths = paths).await;
+    let merge_patch = br#"{"status": {"phase": "Running"}}"#.as_slice().into();
+    let patch =
+        PatchRequest { kind: "Node".into(), name: "n1".into(), merge_patch, status: true, ..Default::default() };
+    server.objects().await.patch(patch).await.expect("a write through JSON");
+    let (mut third, _) = Agent::join(server, node_at(3, "2001:db8::3")).await;
+    let joined = agent.routes(|_| true).await.expect("routes");
+    let [route] = &joined.routes[..] else { panic!("{joined:?}") };
+    assert_eq!((&joined.since, route.node.as_str(), route.via.as_str()), (&before.version, "n3", "2001:db8::3"));
+    let peer = route.peer.as_ref().expect("a peer");
+    assert_eq!(
+        (peer.public_key.clone(), peer.endpoints.join(" ")),
+        (base64::encode(&[3; 32]), "[2001:db8::3]:7657".into())
+    );
+
+    third.report(server, |network| network.set_stage(On)).await;
+    let mut copy = node_at(4, "203.0.113.4");
+    network(&mut copy).public_key.clone_from(&peer.public_key);
+    assert_refused(try_register(server, copy.clone()).await, Code::FailedPrecondition, "node n3 has this key");
+    network(&mut copy).port = 0;
+    assert_refused(try_register(server, copy).await, Code::InvalidArgument, "status.network.port");
+    server.objects().await.delete(delete("Node", "", "n3")).await.expect("deleted");
+    let left = agent.routes(|_| true).await.expect("routes");
+    assert_eq!((left.since, left.routes, left.removed), (joined.version, Vec::new(), vec!["n3".to_owned()]));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_relay_is_on_the_machine_of_a_server_or_has_the_label_of_an_administrator() {
+    let cluster = Cluster::start().await;
+    let server = &cluster.server;
+    set(server, On).await.expect("a cluster without nodes takes any stage");
+    let (mut agent, _) = Agent::join(server, node_at(1, "127.0.0.1")).await;
+    agent.report(server, |network| network.set_stage(On)).await;
+    assert!(is_relay(&stored(server, "n1").await));
+
+    let mut other = node_at(2, "203.0.113.2");
+    other.meta_mut().labels.insert("node-role.kubernetes.io/control-plane".into(), String::new());
+    network(&mut other).has_api_server = true;
+    assert!(!is_relay(&register(server, other).await.node.expect("the node")));
+    let merge_patch = format!(r#"{{"metadata": {{"labels": {{"{RELAY_LABEL}": "true"}}}}}}"#).into();
+    let patch = PatchRequest { kind: "Node".into(), name: "n2".into(), merge_patch, ..Default::default() };
+    server.objects().await.patch(patch).await.expect("an administrator sets the label");
+    let has_relay = |routes: &Routes| {
+        routes.routes.iter().any(|route| route.node == "n2" && route.peer.as_ref().is_some_and(|peer| peer.is_relay))
+    };
+    agent.routes(has_relay).await.expect("routes");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_node_registers_again_when_an_old_server_has_dropped_its_key() {
+    let cluster = Cluster::start().await;
+    let server = &cluster.server;
+    let (mut agent, _) = Agent::join(server, node_at(1, "203.0.113.1")).await;
+    let mut node = stored(server, "n1").await;
+    node.status_mut().network = None;
+    let write = KeyWrite::Put(keys::object(Kind::Node, "n1"), node.encode_to_vec());
+    store_of(&cluster).put(vec![write]).await.expect("written");
+    set(server, Prepared).await.expect("the agent is not too old");
+    assert_refused(agent.routes(|_| false).await.map(drop), Code::Unavailable, "register again");
+    assert!(register(server, agent.node).await.node.expect("the node").network().is_some());
+}
