@@ -72,9 +72,9 @@ pub(crate) fn plan(key: &str, context: &PlanContext) -> ControllerPlan {
             let ignored = ignored::common_to(&sleepers, &service.typed, context.view);
             let stopping = Stopping::among(sleepers);
             let selected = context.view.select(Kind::Pod, &service.meta().namespace, &selector);
-            for (_, pod) in
-                pods::pods(&selected).filter(|(_, pod)| !pod.is_terminal() && !pod.status().pod_ip.is_empty())
-            {
+            // Services have only IPv4. A pod in the network of a node with IPv6 only has no such address.
+            let has_address = |pod: &Pod| !pod.status().pod_ip.is_empty() && !pod.status().pod_ip.contains(':');
+            for (_, pod) in pods::pods(&selected).filter(|(_, pod)| !pod.is_terminal() && has_address(pod)) {
                 let ports = service.spec().ports.iter().filter_map(|port| pods::port_behind(port, pod)).collect();
                 let endpoint = hints::add(endpoint(&service, pod, &stopping), &service, context.view);
                 group_for(&mut groups, ports).endpoints.push(endpoint);

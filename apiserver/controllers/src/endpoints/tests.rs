@@ -66,3 +66,15 @@ fn a_named_port_of_a_helper_leads_to_the_version_that_serves() {
         assert_eq!(crate::pods::port_behind(&port, &pod).map(|found| found.port()), Some(wanted), "{ready}");
     }
 }
+
+#[test]
+fn a_pod_with_an_ipv6_address_is_no_endpoint() {
+    let pod = |name: &str, ip: &str| {
+        format!("---\nkind: Pod\nmetadata: {{name: {name}, labels: {{app: a}}}}\nstatus: {{podIP: '{ip}'}}\n")
+    };
+    let service = "kind: Service\nmetadata: {name: s}\nspec: {selector: {app: a}, ports: [{port: 80}]}\n";
+    let cluster = Cluster::with(&[service, &pod("a", "2001:db8::1"), &pod("b", "10.42.0.2")].concat());
+    let slice = &cluster.all("EndpointSlice")[0];
+    assert_eq!(slice["endpoints"].as_array().map(Vec::len), Some(1));
+    assert_eq!(slice["endpoints"][0]["addresses"], json!(["10.42.0.2"]));
+}
