@@ -9,9 +9,9 @@ use clap::parser::ValueSource;
 use clap::{CommandFactory, FromArgMatches, Parser};
 use minipod_client::Servers;
 use minipod_identity::join::JoinToken;
-use minipod_proto::duration;
 use minipod_proto::quantity::Quantity;
 use minipod_proto::v1::Taint;
+use minipod_proto::{duration, encryption};
 
 use crate::image::gc;
 use crate::image::pull::{Address, DEFAULT_CERTS_DIR, Registries};
@@ -75,6 +75,17 @@ pub struct Config {
     /// UDP port of the tunnel. Use the same port on all nodes. The agent accepts packets on it from other nodes only.
     #[arg(long, default_value_t = 7659, value_parser = clap::value_parser!(u16).range(1..))]
     pub tunnel_port: u16,
+    /// UDP port for WireGuard, which encrypts the packets between nodes. Each node may have another port.
+    #[arg(long, env = "MINIPOD_WIREGUARD_PORT", value_name = "PORT", default_value_t = encryption::DEFAULT_PORT, value_parser = clap::value_parser!(u16).range(1..))]
+    pub wireguard_port: u16,
+    /// Size of the largest packet that the network between the nodes carries, from 1280 to 65535 [default: that of the
+    /// machine's link, or less where a probe finds a narrow path].
+    #[arg(long, env = "MINIPOD_PATH_MTU", value_name = "BYTES", value_parser = clap::value_parser!(u32).range(1_280..=65_535))]
+    pub path_mtu: Option<u32>,
+    /// Keeps the way to this node open with regular packets, for a firewall that lets in only answers. The API server
+    /// detects NAT without this flag.
+    #[arg(long, env = "MINIPOD_BEHIND_NAT", value_parser = clap::builder::BoolishValueParser::new())]
+    pub behind_nat: bool,
     /// Address for /metrics and /healthz. Port 0: any free port.
     #[arg(long, default_value = "127.0.0.1:0")]
     pub metrics_listen: SocketAddr,
@@ -82,7 +93,7 @@ pub struct Config {
     #[command(flatten)]
     pub kubelet_port: crate::kubelet_port::KubeletPortArgs,
     /// A label of the node, KEY=VALUE. May be given several times. Only an administrator can set labels that begin with
-    /// node-restriction.kubernetes.io/.
+    /// node-restriction.kubernetes.io/, and the label minipod.dev/relay.
     #[arg(long = "label", value_parser = parse_label)]
     pub labels: Vec<(String, String)>,
     /// A taint that the node has when it first registers, KEY[=VALUE]:EFFECT. May be given several times.
@@ -413,6 +424,8 @@ mod tests {
         assert_eq!(config.stated_allocatable()["memory"].value_ceil(), 5 << 28);
         assert_eq!((config.container_log_max_bytes, config.container_log_max_files), (10 << 20, 5));
         assert_eq!((config.taints[0].key.as_str(), config.taints[0].value.as_str()), ("a", "b"));
+        assert_eq!((config.wireguard_port, config.path_mtu, config.behind_nat), (7657, None, false));
+        assert!(parse(&["--behind-nat", "--path-mtu", "1280"]).expect("fine").behind_nat);
         for bad in [
             &["--allocatable", "cpu=-1"][..],
             &["--allocatable", "cpu"],
@@ -420,6 +433,9 @@ mod tests {
             &["--taint", "a=b"],
             &["--taint", ":NoSchedule"],
             &["--label", "a"],
+            &["--wireguard-port", "0"],
+            &["--path-mtu", "1279"],
+            &["--path-mtu", "65536"],
             &["--max-restart-backoff-ms", "0"],
             &["--eviction-hard", "memory<1Gi"],
             &["--eviction-soft", "nodefs.available<200%"],

@@ -156,6 +156,8 @@ async fn run(mut config: Config, has_servers: bool) -> Result<(), String> {
         // Never returns.
         () = agent.host.network.keep_probing() => {}
         // Never returns.
+        () = agent.host.network.keep_following_paths() => {}
+        // Never returns.
         () = agent.host.services.keep(|refused| agent.host.node.note(|node| node.refused_ports = refused)) => {}
         // Never returns.
         () = agent.host.policies.keep() => {}

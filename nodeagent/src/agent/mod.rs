@@ -19,7 +19,7 @@ use std::time::Duration;
 use minipod_podshim::program::Program;
 use minipod_proto::conditions::of_other_cluster;
 use minipod_proto::features::{
-    CLAIM_DIRECTORIES, CLAIM_WORK, GATEWAY, GATEWAY_SERVICE, HELPERS, INIT_CONTAINER_RESIZE, INSPECTION,
+    CLAIM_DIRECTORIES, CLAIM_WORK, ENCRYPTION, GATEWAY, GATEWAY_SERVICE, HELPERS, INIT_CONTAINER_RESIZE, INSPECTION,
     PERSISTENT_VOLUMES, POD_LEVEL_RESIZE,
 };
 use tokio::sync::watch;
@@ -47,6 +47,7 @@ use crate::manifest::Uid;
 use crate::net::{Cidr, NetConfig, PolicyRules, ServiceRules};
 use crate::node::allocatable;
 use crate::node::dns::DnsProcess;
+use crate::node::encryption::OwnPeer;
 use crate::node::gateway::{Launcher, NodeGateway};
 use crate::node::local::{LocalNode, NodeSettings, StatusInputs};
 use crate::node::machine::Machine;
@@ -455,13 +456,14 @@ fn pod_settings(config: &Config) -> PodSettings {
 
 fn node_settings(config: &Config, mut features: Vec<String>) -> NodeSettings {
     let always = [CLAIM_DIRECTORIES, PERSISTENT_VOLUMES, CLAIM_WORK, GATEWAY, GATEWAY_SERVICE, HELPERS, INSPECTION];
-    features.extend(always.into_iter().chain([POD_LEVEL_RESIZE, INIT_CONTAINER_RESIZE]).map(str::to_owned));
+    features.extend(always.into_iter().chain([POD_LEVEL_RESIZE, INIT_CONTAINER_RESIZE, ENCRYPTION]).map(str::to_owned));
     NodeSettings {
         labels: config.labels.clone(),
         taints: config.taints.clone(),
         features,
         data_dir: config.data_dir.clone(),
         stated_ip: config.node_ip,
+        peer: OwnPeer { port: config.wireguard_port, is_behind_nat: config.behind_nat, ..OwnPeer::default() },
         kubelet_port: config.kubelet_port.kubelet_listen.map(|address| address.port()),
         servers: config.server.clone(),
     }
@@ -480,5 +482,9 @@ fn net_config(config: &Config, node: &NodeSettings, known: &KnownServers) -> Net
         data_dir: config.data_dir.clone(),
         mtu: None,
         api: known.forward(),
+        wireguard_port: config.wireguard_port,
+        path_mtu: config.path_mtu,
+        stage: None,
+        paths_changed: Arc::default(),
     }
 }

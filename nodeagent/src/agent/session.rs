@@ -7,25 +7,25 @@ use std::sync::atomic::Ordering;
 use minipod_proto::Resource;
 use minipod_proto::claims;
 use minipod_proto::references::{Reference, references};
-use minipod_proto::v1::routes::Route;
 use minipod_proto::v1::server_message::Message;
 use minipod_proto::v1::{
-    ApiServers, PersistentVolumeClaim, Pod, PodStatusAck, PodVolumeName, RegisterRequest, RegisterResponse, Routes,
-    ServerMessage, Volume,
+    ApiServers, Node, PersistentVolumeClaim, Pod, PodStatusAck, PodVolumeName, RegisterRequest, RegisterResponse,
+    Routes, ServerMessage, Volume,
 };
 use tokio::task::spawn_blocking;
 
 use super::Agent;
+use crate::api::routes::{other_node, peer};
 use crate::api::session::SessionHandler;
 use crate::manifest::helpers::use_run_names;
-use crate::net::NodeRoute;
-use crate::node::network::Ranges;
+use crate::net::encryption::Stage;
+use crate::node::network::{OtherNodes, Ranges};
 use crate::pod::recover::{has_pods, remove_strays};
 use crate::volumes::projection::is_projection;
 
 impl SessionHandler for Agent {
-    fn registration(&self) -> RegisterRequest {
-        self.host.node.refresh_ip();
+    fn registration(&self, server: Option<&str>) -> RegisterRequest {
+        self.host.node.refresh_ip(server);
         let saved = self.host.network.saved_ranges().map(|ranges| ranges.node.to_string()).unwrap_or_default();
         // The request names the cluster that the node's pods came from. A node without pods may join any cluster, so
         // its request names no cluster.
@@ -41,11 +41,19 @@ impl SessionHandler for Agent {
     }
 
     async fn use_registration(&self, server: &str, answer: &RegisterResponse) -> Result<(), String> {
+        // The stage comes first, because pods can send as soon as the network is open.
+        if let Some(stage) = Stage::from_api(answer.encryption()) {
+            self.host.network.use_stage(stage).await;
+        }
         if let Some(servers) = &answer.api_servers {
             self.use_servers(server, servers).await;
         }
         let ranges = Ranges::parse(&answer.pod_cidr, &answer.cluster_cidr).map_err(|error| error.to_string())?;
-        self.host.network.use_ranges(ranges).await
+        self.host.network.use_ranges(ranges).await?;
+        if let Some(stored) = answer.node.as_ref().and_then(Node::network) {
+            self.host.network.use_nat(stored.is_behind_nat, stored.seen_address.parse().ok()).await;
+        }
+        Ok(())
     }
 
     fn connected(&self, is_connected: bool) {
@@ -220,7 +228,8 @@ impl Agent {
     /// Remembers the running API servers, and forwards the API calls of pods to `server`, the API server of the current
     /// session.
     async fn use_servers(&self, server: &str, servers: &ApiServers) {
-        self.sessions.known.learn(server, servers).await;
+        self.sessions.known.learn(server, servers, self.host.node.ip()).await;
+        self.sessions.known.follow_routes(&self.sessions.routes);
         self.reserve_servers();
         self.host.network.use_api(self.sessions.known.forward()).await;
     }
@@ -230,12 +239,15 @@ impl Agent {
         self.host.services.reserve_servers([self.sessions.servers.as_slice(), &self.known_servers()].concat());
     }
 
-    /// Sets the routes to the pods of the other nodes.
+    /// Sets the stage of encryption, and the routes to the pods of the other nodes.
     async fn use_routes(&self, message: Routes) {
+        let stage = Stage::from_api(message.encryption());
         let Some(routes) = self.sessions.routes.apply(message) else { return };
-        let parse =
-            |route: &Route| Some(NodeRoute { pod_cidr: route.pod_cidr.parse().ok()?, via: route.via.parse().ok()? });
         let others = routes.iter().filter(|route| route.node != self.host.node.name);
-        self.host.network.use_routes(others.filter_map(parse).collect()).await;
+        let nodes = others.clone().filter_map(other_node).collect();
+        self.host.network.use_routes(OtherNodes { stage, nodes, peers: others.filter_map(peer).collect() }).await;
+        if self.sessions.known.follow_routes(&self.sessions.routes) {
+            self.host.network.use_api(self.sessions.known.forward()).await;
+        }
     }
 }

@@ -4,6 +4,7 @@
 pub mod cluster;
 pub mod dialer;
 pub mod events;
+mod forward;
 mod heartbeats;
 pub mod leases;
 pub mod outbox;

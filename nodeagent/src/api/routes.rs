@@ -3,11 +3,15 @@
 //! them again.
 
 use std::collections::BTreeMap;
+use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::sync::Mutex;
 
 use minipod_component_base::lock;
 use minipod_proto::v1::Routes;
 use minipod_proto::v1::routes::Route;
+
+use crate::net::OtherNode;
+use crate::net::encryption::Peer;
 
 /// The routes that the agent knows.
 #[derive(Debug, Default)]
@@ -43,11 +47,56 @@ impl KnownRoutes {
         table.version = message.version;
         Some(table.by_node.values().cloned().collect())
     }
+
+    /// The address in the pod network of the node on an API server's machine, which has the address `server`.
+    #[must_use]
+    pub fn gateway_at(&self, server: IpAddr) -> Option<Ipv4Addr> {
+        let table = lock(&self.0);
+        let named = table.by_node.values().filter_map(other_node).find(|node| node.address == Some(server));
+        // Other nodes behind the server's router have an endpoint at its address too, but are no relays.
+        let mut relays = table.by_node.values().filter_map(peer).filter(|peer| peer.is_relay);
+        let is_there = |peer: &Peer| peer.endpoints.iter().map(SocketAddr::ip).any(|address| address == server);
+        Some(named.map(|node| node.pod_cidr).or_else(|| Some(relays.find(is_there)?.pod_cidr))?.gateway())
+    }
+}
+
+/// The node of a route; `None` if its range is invalid.
+#[must_use]
+pub fn other_node(route: &Route) -> Option<OtherNode> {
+    let pod_cidr = route.pod_cidr.parse().ok()?;
+    Some(OtherNode { name: route.node.clone(), pod_cidr, address: route.via.parse().ok() })
+}
+
+/// The node of a route as a peer for WireGuard; `None` if it has no valid key.
+#[must_use]
+pub fn peer(route: &Route) -> Option<Peer> {
+    let peer = route.peer.as_ref()?;
+    let OtherNode { name, pod_cidr, address } = other_node(route)?;
+    let (key, is_relay, is_behind_nat) = (peer.public_key.parse().ok()?, peer.is_relay, peer.is_behind_nat);
+    let endpoints = peer.endpoints.iter().filter_map(|endpoint| endpoint.parse().ok()).collect();
+    Some(Peer { name, pod_cidr, address, key, endpoints, is_relay, is_behind_nat })
 }
 
 #[cfg(test)]
 mod tests {
+    use minipod_proto::v1::WireGuardPeer;
+
     use super::*;
+
+    #[test]
+    fn the_node_of_a_server_has_its_address_or_is_a_relay_there() {
+        let route = |number: u8, via: &str, is_relay: bool| {
+            let (public_key, endpoints) = (minipod_proto::base64::encode(&[number; 32]), vec!["192.0.2.1:7657".into()]);
+            let peer = Some(WireGuardPeer { public_key, endpoints, is_relay, is_behind_nat: true });
+            Route { node: format!("n{number}"), pod_cidr: format!("10.42.{number}.0/24"), via: via.into(), peer }
+        };
+        let known = KnownRoutes::default();
+        let routes = vec![route(1, "10.0.0.1", false), route(2, "10.0.0.2", true), route(3, "2001:db8::3", false)];
+        known.apply(Routes { routes, ..Routes::default() });
+        for (server, want) in [("2001:db8::3", "10.42.3.1"), ("192.0.2.1", "10.42.2.1"), ("192.0.2.9", "")] {
+            assert_eq!(known.gateway_at(server.parse().expect("an address")), want.parse().ok(), "{server}");
+        }
+    }
 
     #[test]
     fn changes_apply_only_to_their_version() {
@@ -64,7 +113,8 @@ mod tests {
             let route = |word: &str| Route { node: word[..1].into(), via: word[1..].into(), ..Route::default() };
             let routes_of = |words: &str| words.split_whitespace().map(route).collect::<Vec<_>>();
             let removed = removed.split_whitespace().map(str::to_owned).collect();
-            let message = Routes { routes: routes_of(routes), version: version.into(), since: since.into(), removed };
+            let (version, since) = (version.into(), since.into());
+            let message = Routes { routes: routes_of(routes), version, since, removed, ..Routes::default() };
             assert_eq!((known.apply(message), known.version().as_str()), (want.map(routes_of), want_version));
         }
     }

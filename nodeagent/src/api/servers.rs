@@ -3,15 +3,16 @@
 //! server. The list and the choice are saved in a file, because after a restart of the agent the servers on its command
 //! line may be gone.
 
-use std::net::{SocketAddr, SocketAddrV4};
+use std::net::{IpAddr, SocketAddr, SocketAddrV4};
 use std::path::PathBuf;
 use std::sync::Mutex;
-use std::time::Duration;
 
 use minipod_component_base::lock;
 use minipod_proto::v1::ApiServers;
 use serde::{Deserialize, Serialize};
 
+use super::forward::{self, WayToApi};
+use super::routes::KnownRoutes;
 use crate::net::ApiForward;
 
 /// The port at which pods call the API, as in Kubernetes.
@@ -19,8 +20,6 @@ const SERVICE_PORT: u16 = 443;
 /// The maximum number of stopped servers that the agent remembers. They may come back, but each one can delay the
 /// search for a server that works.
 const MAX_STOPPED_SERVERS: usize = 4;
-/// Time limit for resolving a host name. It is short, because the agent handles no message of the API server meanwhile.
-const LOOKUP_TIMEOUT: Duration = Duration::from_secs(1);
 
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 struct ServerRecord {
@@ -35,6 +34,8 @@ struct ServerRecord {
 pub struct KnownServers {
     file: PathBuf,
     record: Mutex<ServerRecord>,
+    /// The service address and the addresses of [`WayToApi::ThroughNode`], while that is the way.
+    through_node: Mutex<Option<(SocketAddrV4, Vec<SocketAddr>)>>,
 }
 
 impl KnownServers {
@@ -42,7 +43,7 @@ impl KnownServers {
     #[must_use]
     pub fn load(file: PathBuf) -> Self {
         let saved = std::fs::read(&file).ok().and_then(|bytes| serde_json::from_slice(&bytes).ok());
-        Self { file, record: Mutex::new(saved.unwrap_or_default()) }
+        Self { file, record: Mutex::new(saved.unwrap_or_default()), through_node: Mutex::default() }
     }
 
     /// The servers, `https://HOST:PORT` each.
@@ -58,23 +59,46 @@ impl KnownServers {
     }
 
     /// Records the list of running servers that the API server at the URL `server` has sent. The first address in the
-    /// list is the sender's own.
-    pub async fn learn(&self, server: &str, running: &ApiServers) {
+    /// list is the sender's own. `node_ip` is this node's address.
+    pub async fn learn(&self, server: &str, running: &ApiServers, node_ip: IpAddr) {
         let service = running.service_address.parse().ok().map(|address| SocketAddrV4::new(address, SERVICE_PORT));
+        let way = if running.addresses.is_empty() { None } else { Some(forward::find(server, running, node_ip).await) };
         let old = lock(&self.record).clone();
-        let forward = match running.addresses.first() {
-            Some(advertised) => service.zip(server_for_pods(server, advertised).await).or(old.forward),
-            None => None,
+        let (forward, through_node) = match way {
+            Some(WayToApi::Direct(direct)) => (service.zip(Some(direct)).or(old.forward), None),
+            Some(WayToApi::ThroughNode(addresses)) => {
+                tracing::info!(
+                    server,
+                    "this machine has no IPv4 route to the API server: pods call that server's node"
+                );
+                (old.forward, service.zip(Some(addresses)))
+            }
+            None => (None, None),
         };
-        let addresses = merge_addresses(&old.addresses, &in_family_of(server, running));
-        let new = ServerRecord { addresses, forward };
-        if new == old {
-            return;
+        *lock(&self.through_node) = through_node;
+        self.keep(ServerRecord { addresses: merge_addresses(&old.addresses, &in_family_of(server, running)), forward });
+    }
+
+    /// Leads the API calls of pods to the node of an API server, if this machine has no IPv4 route to the server.
+    /// Returns whether [`KnownServers::forward`] has changed.
+    pub fn follow_routes(&self, routes: &KnownRoutes) -> bool {
+        let Some((service, addresses)) = lock(&self.through_node).clone() else { return false };
+        let at_node = |server: &SocketAddr| Some(SocketAddrV4::new(routes.gateway_at(server.ip())?, server.port()));
+        let Some(server) = addresses.iter().find_map(at_node) else { return false };
+        let old = lock(&self.record).clone();
+        self.keep(ServerRecord { forward: Some((service, server)), ..old })
+    }
+
+    /// Returns whether the record is new.
+    fn keep(&self, new: ServerRecord) -> bool {
+        if new == *lock(&self.record) {
+            return false;
         }
         if let Err(error) = self.save(&new) {
             tracing::warn!(file = %self.file.display(), %error, "the API servers are not kept for the next start");
         }
         *lock(&self.record) = new;
+        true
     }
 
     fn save(&self, record: &ServerRecord) -> std::io::Result<()> {
@@ -105,27 +129,6 @@ fn is_ipv4(address: &str) -> Option<bool> {
 fn merge_addresses(before: &[String], running: &[String]) -> Vec<String> {
     let gone = before.iter().filter(|address| !running.contains(address)).take(MAX_STOPPED_SERVERS);
     running.iter().chain(gone).cloned().collect()
-}
-
-/// The IPv4 address and TLS port at which pods can reach the connected API server. `server`, the URL that the agent
-/// uses, is preferred because it is known to work. Next comes the address that the server advertises. A loopback
-/// address is used only if neither name resolves to another IPv4 address.
-async fn server_for_pods(server: &str, advertised: &str) -> Option<SocketAddrV4> {
-    let mut loopback = None;
-    for name in server.strip_prefix("https://").into_iter().chain([advertised]) {
-        let Ok(Ok(found)) = tokio::time::timeout(LOOKUP_TIMEOUT, tokio::net::lookup_host(name)).await else { continue };
-        for address in found {
-            match address {
-                SocketAddr::V4(address) if address.ip().is_loopback() => loopback = loopback.or(Some(address)),
-                SocketAddr::V4(address) => return Some(address),
-                SocketAddr::V6(_) => {}
-            }
-        }
-    }
-    if loopback.is_none() {
-        tracing::warn!(server, advertised, "pods cannot reach this API server: the agent finds no IPv4 address of it");
-    }
-    loopback
 }
 
 #[cfg(test)]

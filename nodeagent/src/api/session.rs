@@ -87,8 +87,8 @@ fn call(operation: &'static str) -> impl FnOnce(tonic::Status) -> SessionError {
 
 /// The part of the agent that registers the node and handles the messages of a session.
 pub trait SessionHandler {
-    /// Makes the request that registers this node.
-    fn registration(&self) -> RegisterRequest;
+    /// Makes the request that registers this node. `server` is the API server's URL, if a new session follows.
+    fn registration(&self, server: Option<&str>) -> RegisterRequest;
 
     /// Uses the answer of an API server that belongs to the node's cluster.
     ///
@@ -178,7 +178,7 @@ impl Sessions {
     /// node status that is sent on the session.
     pub async fn register_again(&self, handler: &impl SessionHandler) -> bool {
         let Some(channel) = self.tokens.connection().await else { return false };
-        NodesClient::new(channel).register(handler.registration()).await.is_ok()
+        NodesClient::new(channel).register(handler.registration(None)).await.is_ok()
     }
 
     /// Runs one session with the current server of `rotation`, from connecting to its end. If all other servers have
@@ -235,7 +235,7 @@ impl Sessions {
         client: &mut NodesClient<Channel>,
         limit: Duration,
     ) -> Result<RegisterResponse, SessionError> {
-        let registered = timeout(limit, client.register(handler.registration()))
+        let registered = timeout(limit, client.register(handler.registration(Some(server))))
             .await
             .map_err(|_| SessionError::Silent(limit.as_millis()))?
             .map_err(call("register node"))?

@@ -12,7 +12,8 @@ use minipod_proto::v1::{
     Taint,
 };
 
-use super::address::{address_towards, is_for_others};
+use super::address::{address_towards, is_for_others, own_addresses};
+use super::encryption::OwnPeer;
 use super::lock;
 use super::machine::Machine;
 use super::network::NodeNetwork;
@@ -39,6 +40,8 @@ pub struct NodeSettings {
     pub data_dir: PathBuf,
     /// The node's address, if the operator has set it.
     pub stated_ip: Option<IpAddr>,
+    /// The flags for WireGuard. The node adds its key and its addresses.
+    pub peer: OwnPeer,
     /// The port at which the node serves the kubelet's pages, if it has one.
     pub kubelet_port: Option<u16>,
     /// The API servers. The node's address is the one that it uses to reach them.
@@ -114,17 +117,21 @@ pub struct LocalNode {
     settings: NodeSettings,
     inputs: StatusInputs,
     ip: Mutex<IpAddr>,
+    peer: Mutex<OwnPeer>,
     /// The last measured status, and the time of the measurement on the boot clock.
     last_status: Mutex<Option<(u64, NodeStatus)>>,
     findings: Mutex<NodeFindings>,
 }
 
 impl LocalNode {
-    /// Determines the node's address. Measures nothing yet.
+    /// Determines the node's address, and reads or makes its key. Measures nothing yet.
     #[must_use]
     pub fn new(name: String, machine: Machine, settings: NodeSettings, inputs: StatusInputs) -> Self {
         let ip = Mutex::new(settings.find_ip().unwrap_or(IpAddr::V4(Ipv4Addr::LOCALHOST)));
-        Self { name, machine, settings, inputs, ip, last_status: Mutex::default(), findings: Mutex::default() }
+        let mut peer = settings.peer.clone();
+        peer.load_key(&settings.data_dir);
+        let peer = Mutex::new(peer);
+        Self { name, machine, settings, inputs, ip, peer, last_status: Mutex::default(), findings: Mutex::default() }
     }
 
     /// This node's IP address.
@@ -133,12 +140,15 @@ impl LocalNode {
         *lock(&self.ip)
     }
 
-    /// Determines this node's IP address again. It may have changed, or the agent may have started before the machine's
-    /// network.
-    pub fn refresh_ip(&self) {
-        if let Ok(ip) = self.settings.find_ip() {
-            *lock(&self.ip) = ip;
-            self.inputs.network.set_node_ip(ip);
+    /// Determines this node's IP addresses again. They may have changed, or the agent may have started before the
+    /// machine's network. `server` is the URL of the API server at which the node is about to register.
+    pub fn refresh_ip(&self, server: Option<&str>) {
+        let Some(ip) = self.settings.find_ip().ok().or_else(|| address_towards(server?).ok()) else { return };
+        let before = std::mem::replace(&mut *lock(&self.ip), ip);
+        self.inputs.network.set_node_ip(ip);
+        if server.is_some() || before != ip {
+            let addresses = own_addresses(ip, server);
+            lock(&self.peer).addresses = addresses;
         }
     }
 
@@ -160,7 +170,7 @@ impl LocalNode {
             // Without a network, the lookup of the API server's name can take long. The lookup must not delay the
             // heartbeats, so it runs in the background. The next measurement uses the new address.
             let node = Arc::clone(self);
-            tokio::task::spawn_blocking(move || node.refresh_ip());
+            tokio::task::spawn_blocking(move || node.refresh_ip(None));
         }
         self.report_changed_status();
         true
@@ -221,7 +231,7 @@ impl LocalNode {
         let reach = network.reach();
         let is_other_cluster = cluster.is_connected_to_other_cluster();
         let other_cluster = if is_other_cluster { of_other_cluster(&self.name) } else { String::new() };
-        let measured = Measured::now(&self.settings.data_dir, (network.now().is_some(), &reach), self.conditions());
+        let measured = Measured::now(&self.settings.data_dir, (network.is_set_up(), &reach), self.conditions());
         let mut last = lock(&self.last_status);
         let NodeFindings { refused_ports, gateway, moving_addresses, devices, is_shutting_down, .. } =
             lock(&self.findings).clone();
@@ -240,6 +250,9 @@ impl LocalNode {
         status.refused_ports = refused_ports;
         status.gateway = gateway.map(Box::new);
         status.moving_addresses = moving_addresses.map(Box::new);
+        let mut peer = lock(&self.peer);
+        peer.load_key(&self.settings.data_dir);
+        status.network = Some(Box::new(peer.status(&network.encryption())));
         *last = Some((boot_ms(), status.clone()));
         status
     }

@@ -4,6 +4,7 @@ pub mod address;
 pub mod admission;
 pub mod allocatable;
 pub mod dns;
+pub mod encryption;
 pub mod gateway;
 mod health_ports;
 pub mod kernel_tables;

@@ -9,13 +9,16 @@ use std::str::FromStr;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
+use minipod_component_base::ip;
 use minipod_fs::replace::{Fsync, ReadableBy, replace};
 use tokio::sync::{Notify, watch};
 use tokio::time::{Instant, sleep, timeout, timeout_at};
 
+use super::encryption::{DampedReport, ReportUrgency, translated_address};
 use super::lock;
 use super::problems::{Part, Problems};
-use crate::net::{ApiForward, Changes, Cidr, NetConfig, NetError, Network, NodeRoute, Reachability};
+use crate::net::encryption::{EncryptionReport, Peer, Stage};
+use crate::net::{ApiForward, Changes, Cidr, NetConfig, NetError, Network, OtherNode, Reachability};
 use crate::report::chain;
 
 /// How long a new pod waits until the agent knows the node's pod CIDR. The API server sends it at the first
@@ -24,7 +27,7 @@ const POD_CIDR_TIMEOUT: Duration = Duration::from_secs(5);
 /// How often the agent repairs routes and packet rules. A firewall service that reloads its rules deletes the agent's
 /// rules, and a node that could not be reached may be reachable now.
 const REPAIR_EVERY: Duration = Duration::from_secs(30);
-/// How often the agent repairs them while the packet rules fail.
+/// How often the agent repairs them while the packet rules or the WireGuard device fail.
 const RETRY_EVERY: Duration = Duration::from_secs(5);
 /// The agent waits this long after a change of network interfaces (links) or routes, because more changes follow: an
 /// interface that comes up gets its address and its routes.
@@ -32,6 +35,19 @@ const SETTLE: Duration = Duration::from_millis(200);
 /// The time between two probes of the other nodes. The first value applies while the agent does not know yet how it can
 /// reach some of them. The second value applies otherwise.
 const PROBE_EVERY: (Duration, Duration) = (Duration::from_secs(1), Duration::from_secs(30));
+/// A change of paths alone waits this long for the node's status: the first value, and the second for each other node.
+const PATHS_DELAY: (Duration, Duration) = (Duration::from_millis(500), Duration::from_millis(10));
+
+/// The other nodes, as an API server has sent them.
+#[derive(Debug, Clone, Default)]
+pub struct OtherNodes {
+    /// The cluster's stage. `None` if the API server knows no stages, so that the node keeps its stage and its peers.
+    pub stage: Option<Stage>,
+    /// All other nodes.
+    pub nodes: Vec<OtherNode>,
+    /// The nodes that have a key. Empty in the stage Off.
+    pub peers: Vec<Peer>,
+}
 
 /// The address ranges that the cluster assigns to a node.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -90,7 +106,16 @@ pub struct NodeNetwork {
     /// The rule that forwards the API calls of pods to one API server.
     api: Mutex<Option<ApiForward>>,
     /// The routes to the other nodes. They are kept so that a network that is opened later gets them too.
-    nodes: Mutex<Option<Vec<NodeRoute>>>,
+    nodes: Mutex<Option<Arc<OtherNodes>>>,
+    /// The last stage that an API server has named.
+    stage: Mutex<Option<Stage>>,
+    /// The address from which the API server gets this node's packets, if the machine does not have that address.
+    seen_address: Mutex<Option<IpAddr>>,
+    encryption: Mutex<DampedReport>,
+    /// Held from reading the network's state until it is recorded, so that an older state cannot replace a newer one.
+    observing: tokio::sync::Mutex<()>,
+    /// Notified when a change of paths waits for the node's status.
+    paths_waiting: Notify,
     /// The error of the last change of routes. Empty if that change succeeded.
     route_problem: Mutex<String>,
     /// Why the network could not be opened. Empty if there was no error.
@@ -116,6 +141,11 @@ impl NodeNetwork {
             now: watch::Sender::new(None),
             next: tokio::sync::Mutex::default(),
             nodes: Mutex::default(),
+            stage: Mutex::default(),
+            seen_address: Mutex::default(),
+            encryption: Mutex::default(),
+            observing: tokio::sync::Mutex::default(),
+            paths_waiting: Notify::new(),
             route_problem: Mutex::default(),
             open_problem: Mutex::default(),
             reach: Mutex::new(Reachability::Unknown),
@@ -128,6 +158,12 @@ impl NodeNetwork {
     #[must_use]
     pub fn now(&self) -> Option<Arc<Network>> {
         self.now.borrow().as_ref().map(|(_, network)| network.clone())
+    }
+
+    /// Whether the network is open and, in a cluster that encrypts, knows the keys of the other nodes.
+    #[must_use]
+    pub fn is_set_up(&self) -> bool {
+        self.now().is_some() && lock(&self.encryption).without_peers.is_none_or(|stage| stage < Stage::Sending)
     }
 
     /// The network for a pod's sandbox. A pod that has an address keeps it in its next sandbox, even if new pods must
@@ -221,18 +257,22 @@ impl NodeNetwork {
                 pod_cidr: ranges.node,
                 cluster_cidr: ranges.cluster,
                 api: self.api(),
+                stage: *lock(&self.stage),
                 ..self.config.clone()
             };
-            let opened = tokio::task::spawn_blocking(move || Network::open(config)).await;
-            let network = opened
+            let old = self.now();
+            let open = move || {
+                old.iter().for_each(|old| old.close());
+                Network::open(config).map(Arc::new)
+            };
+            let network = tokio::task::spawn_blocking(open)
+                .await
                 .map_err(|error| error.to_string())?
                 .map_err(|error| format!("set up the pod network: {}", chain(&error)))?;
             self.problems.note(Part::Firewall, network.rules_outcome());
-            self.now.send_replace(Some((ranges.node, Arc::new(network))));
-            let nodes = lock(&self.nodes).clone();
-            if let Some(nodes) = nodes {
-                self.use_routes(nodes).await;
-            }
+            self.observe(Arc::clone(&network)).await;
+            self.now.send_replace(Some((ranges.node, network)));
+            self.apply_routes().await;
         }
         *next = None;
         if self.saved_ranges() != Some(ranges)
@@ -270,40 +310,135 @@ impl NodeNetwork {
         }
     }
 
-    /// Makes the routes to the other nodes' pods.
-    pub async fn use_routes(&self, nodes: Vec<NodeRoute>) {
-        *lock(&self.nodes) = Some(nodes.clone());
+    /// Takes the stage that a registration has brought. It also applies to a network that is opened later.
+    pub async fn use_stage(&self, stage: Stage) {
+        let _no_other_network = self.next.lock().await;
+        *lock(&self.stage) = Some(stage);
+        lock(&self.encryption).note_registration(stage);
+        let is_new = lock(&self.encryption).latest.wanted != stage;
+        if let Some(network) = self.now().filter(|_| is_new) {
+            self.perform(network, move |network| network.set_stage(stage)).await;
+        }
+    }
+
+    /// Takes the API server's view of this node. `seen_address` is the address that the node's packets come from.
+    pub async fn use_nat(&self, is_behind_nat: bool, seen_address: Option<IpAddr>) {
+        *lock(&self.seen_address) = seen_address.filter(|seen| !ip::is_own(*seen));
         let Some(network) = self.now() else { return };
+        // An error means that the agent is ending.
+        let _ = tokio::task::spawn_blocking(move || network.set_behind_nat(is_behind_nat)).await;
+    }
+
+    /// Makes the routes to the other nodes' pods.
+    pub async fn use_routes(&self, others: OtherNodes) {
+        if others.stage.is_some() {
+            *lock(&self.stage) = others.stage;
+        }
+        *lock(&self.nodes) = Some(Arc::new(others));
+        self.apply_routes().await;
+        if lock(&self.encryption).without_peers.take().is_some() {
+            lock(&self.encryption).show_latest();
+            self.changed.notify_one();
+        }
+    }
+
+    async fn apply_routes(&self) {
+        let others = lock(&self.nodes).clone();
+        let (Some(network), Some(others)) = (self.now(), others) else { return };
+        // A registration may have brought a newer stage than the routes.
+        let stage = others.stage.and(*lock(&self.stage));
         let node_ip = *lock(&self.node_ip);
         let set = move |network: &Network| {
             network.set_node_ip(node_ip);
-            network.set_routes(&nodes)
+            network.set_nodes(stage, &others.nodes, &others.peers)
         };
         self.perform(network, set).await;
         self.nodes_changed.notify_one();
     }
 
-    /// Runs `work`, which changes the routes, and records its result and whether other nodes can be reached.
+    /// Runs `work`, which changes the routes, and records its result and the network's new state.
     async fn perform(
         &self,
         network: Arc<Network>,
         work: impl FnOnce(&Network) -> Result<(), NetError> + Send + 'static,
     ) {
-        let done = tokio::task::spawn_blocking(move || (work(&network), network.reachability())).await;
+        let done = tokio::task::spawn_blocking(move || (work(&network), network)).await;
         // An error means that the agent is ending.
-        let Ok((outcome, reach)) = done else { return };
+        let Ok((outcome, network)) = done else { return };
         self.note_routes(outcome);
-        self.note_reach(reach);
+        self.observe(network).await;
     }
 
-    /// Records whether the probes have reached the other nodes.
-    fn note_reach(&self, reach: Reachability) {
+    /// Records whether other nodes can be reached, and the state of the encryption.
+    async fn observe(&self, network: Arc<Network>) {
+        let _in_order = self.observing.lock().await;
+        let read = tokio::task::spawn_blocking(move || (network.reachability(), network.encryption())).await;
+        // An error means that the agent is ending.
+        let Ok((reach, report)) = read else { return };
+        self.note_encryption(report);
         let before = std::mem::replace(&mut *lock(&self.reach), reach.clone());
         if before != reach {
             if let Reachability::Broken(why) = &reach {
                 tracing::warn!(why, "pods of other nodes cannot be reached");
             }
+            // The paths explain the condition, so the status shows both together.
+            lock(&self.encryption).show_latest();
             self.changed.notify_one();
+        }
+    }
+
+    fn note_encryption(&self, report: EncryptionReport) {
+        let is_needed = report.wanted >= Stage::Sending;
+        // A success in a plain cluster would make the first failure count only after some time.
+        if is_needed || self.problems.fails(Part::Encryption) {
+            self.problems.note(Part::Encryption, report.problem.clone().filter(|_| is_needed).map_or(Ok(()), Err));
+        }
+        let mut reports = lock(&self.encryption);
+        if report.problem.is_some() && reports.latest.problem.is_none() {
+            self.config.paths_changed.notify_one();
+        }
+        match reports.note(report) {
+            ReportUrgency::Now if reports.show_latest() => self.changed.notify_one(),
+            ReportUrgency::Later => self.paths_waiting.notify_one(),
+            _ => {}
+        }
+    }
+
+    /// The state of the encryption for the node's status.
+    #[must_use]
+    pub fn encryption(&self) -> EncryptionReport {
+        lock(&self.encryption).shown.clone()
+    }
+
+    /// Adapts the routes and the node's status to changed paths, and tries a failed WireGuard device again. Never
+    /// returns.
+    pub async fn keep_following_paths(&self) {
+        let routes = async {
+            loop {
+                let has_problem = lock(&self.encryption).latest.problem.is_some();
+                // Both arms are cancel safe: `Notify` keeps a wake-up.
+                tokio::select! {
+                    () = self.config.paths_changed.notified() => sleep(SETTLE).await,
+                    () = sleep(RETRY_EVERY), if has_problem => {}
+                }
+                if let Some(network) = self.now() {
+                    self.perform(network, Network::restore_routes).await;
+                }
+            }
+        };
+        let status = async {
+            loop {
+                self.paths_waiting.notified().await;
+                let count = lock(&self.nodes).as_ref().map_or(0, |others| others.nodes.len());
+                sleep(PATHS_DELAY.0 + PATHS_DELAY.1 * u32::try_from(count).unwrap_or(u32::MAX)).await;
+                if lock(&self.encryption).show_latest() {
+                    self.changed.notify_one();
+                }
+            }
+        };
+        tokio::select! {
+            () = routes => {}
+            () = status => {}
         }
     }
 
@@ -363,13 +498,12 @@ impl NodeNetwork {
             sleep(soon).await;
             let Some(network) = self.now() else { continue };
             let prober = Arc::clone(&network);
-            let probe =
-                tokio::task::spawn_blocking(move || prober.probe_nodes().map(|probe| (probe, prober.reachability())));
-            let is_undecided = match probe.await {
-                Ok(Ok((probe, reach))) => {
-                    self.note_reach(reach);
+            let is_undecided = match tokio::task::spawn_blocking(move || prober.probe_nodes()).await {
+                Ok(Ok(probe)) => {
                     if probe.has_new_paths {
                         self.perform(network, Network::restore_routes).await;
+                    } else {
+                        self.observe(network).await;
                     }
                     probe.is_undecided
                 }
@@ -417,7 +551,17 @@ impl NodeNetwork {
     pub fn reach(&self) -> Reachability {
         let known = [&self.open_problem, &self.route_problem].map(|trouble| lock(trouble).clone());
         let trouble = known.into_iter().find(|trouble| !trouble.is_empty());
-        trouble.map_or_else(|| lock(&self.reach).clone(), Reachability::Broken)
+        if let Some(trouble) = trouble {
+            return Reachability::Broken(trouble);
+        }
+        let is_plain = lock(&self.encryption).latest.wanted < Stage::Sending;
+        let addresses = lock(&self.node_ip).zip(*lock(&self.seen_address));
+        match (lock(&self.reach).clone(), addresses) {
+            (Reachability::Broken(effect), Some((named, seen))) if is_plain && named != seen => {
+                Reachability::Broken(format!("{}; {effect}", translated_address(named, seen)))
+            }
+            (reach, _) => reach,
+        }
     }
 }
 
@@ -442,6 +586,10 @@ pub(super) mod tests {
             data_dir: data_dir.to_owned(),
             mtu: None,
             api: None,
+            wireguard_port: 7657,
+            path_mtu: None,
+            stage: None,
+            paths_changed: Arc::default(),
         }
     }
 
@@ -528,7 +676,8 @@ pub(super) mod tests {
                     .await
                     .expect("taken");
                 let pod_cidr = "10.99.2.0/24".parse().expect("a range");
-                network.use_routes(vec![NodeRoute { pod_cidr, via: [192, 168, 77, 2].into() }]).await;
+                let nodes = vec![OtherNode { name: "b".into(), pod_cidr, address: Some([192, 168, 77, 2].into()) }];
+                network.use_routes(OtherNodes { nodes, ..OtherNodes::default() }).await;
                 let has_route = || ip(&["route"]).contains("10.99.2.0/24 via 192.168.77.2");
                 assert!(has_route());
                 let flap = async {
@@ -575,6 +724,30 @@ pub(super) mod tests {
             });
         });
         node.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic));
+    }
+
+    #[test]
+    fn a_broken_plain_network_names_the_address_that_packets_come_from() {
+        let network = NodeNetwork::new(config_of_test(Path::new("/nowhere")), PathBuf::new());
+        *lock(&network.seen_address) = Some([203, 0, 113, 9].into());
+        *lock(&network.reach) = Reachability::Broken("no answer".to_owned());
+        network.set_node_ip([10, 0, 0, 5].into());
+        let Reachability::Broken(why) = network.reach() else { panic!("it is broken") };
+        assert!(why.contains("--node-ip=203.0.113.9") && why.ends_with("no answer"), "{why}");
+        network.set_node_ip([203, 0, 113, 9].into());
+        assert_eq!(network.reach(), Reachability::Broken("no answer".to_owned()));
+    }
+
+    #[test]
+    fn a_missing_device_makes_a_node_unready_only_while_the_cluster_needs_it() {
+        let network = NodeNetwork::new(config_of_test(Path::new("/nowhere")), PathBuf::new());
+        for (wanted, reason) in
+            [(Stage::Prepared, None), (Stage::Sending, Some("EncryptionFailed")), (Stage::Prepared, None)]
+        {
+            let problem = Some("install wireguard-go".to_owned());
+            network.note_encryption(EncryptionReport { wanted, problem, ..EncryptionReport::default() });
+            assert_eq!(network.problems.lack().map(|lack| lack.reason), reason, "{wanted:?}");
+        }
     }
 
     #[test]

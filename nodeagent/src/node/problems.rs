@@ -26,6 +26,8 @@ pub enum Part {
     Cgroups,
     /// Forwarding, and the packet rules of the pod network.
     Firewall,
+    /// The WireGuard device, in a cluster whose nodes send only through it.
+    Encryption,
     /// The packet rules of Services.
     Services,
     /// The packet rules of NetworkPolicies.
@@ -41,6 +43,7 @@ impl Part {
             Self::Kernel => ("KernelUnusable", "containers cannot start"),
             Self::Cgroups => ("CgroupsUnusable", "pods cannot get cgroups"),
             Self::Firewall => ("PacketRulesFailed", "the pod network lacks its packet rules"),
+            Self::Encryption => ("EncryptionFailed", "packets to other nodes cannot be encrypted"),
             Self::Services => ("ServiceRulesFailed", "Services do not work"),
             Self::Policies => ("PolicyRulesFailed", "NetworkPolicies are not enforced"),
             Self::Dns => ("DNSFailed", "the names of Services do not work"),

@@ -181,6 +181,10 @@ pub(super) mod tests {
             data_dir: data_dir.clone(),
             mtu: None,
             api: None,
+            wireguard_port: 7657,
+            path_mtu: None,
+            stage: None,
+            paths_changed: Arc::default(),
         };
         let network = Arc::new(NodeNetwork::new(net_config, paths.pod_cidr()));
         let cluster = Arc::new(Membership::load(paths.cluster()));
@@ -193,6 +197,7 @@ pub(super) mod tests {
             features: Vec::new(),
             data_dir: data_dir.clone(),
             kubelet_port: None,
+            peer: Default::default(),
             stated_ip: Some([127, 0, 0, 1].into()),
             servers: minipod_client::DEFAULT_SERVER.parse().expect("a server"),
         };

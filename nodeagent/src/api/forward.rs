@@ -1,0 +1,94 @@
+//! Finds the way from pods, which have only IPv4, to the API server of the agent's session.
+
+use std::net::{IpAddr, Ipv4Addr, SocketAddr, SocketAddrV4};
+use std::time::Duration;
+
+use minipod_component_base::ip;
+use minipod_proto::v1::ApiServers;
+use tokio::net::{TcpStream, lookup_host};
+use tokio::time::timeout;
+
+/// Time limit for resolving a host name. It is short, because the agent handles no message of the API server meanwhile.
+const LOOKUP_TIMEOUT: Duration = Duration::from_secs(1);
+
+/// The way from pods to an API server.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(super) enum WayToApi {
+    /// The node reaches the TLS port at this address.
+    Direct(SocketAddrV4),
+    /// The node has no IPv4 route to the server. The pod network leads to the node that has one of these addresses.
+    ThroughNode(Vec<SocketAddr>),
+}
+
+/// The way to the first of the `running` servers, which the agent calls at the URL `server`. That URL is preferred,
+/// because it is known to work. `node_ip` is this node's address.
+pub(super) async fn find(server: &str, running: &ApiServers, node_ip: IpAddr) -> WayToApi {
+    let advertised = running.addresses.first();
+    let second = advertised.and_then(|first| running.second_addresses.get(first));
+    let names =
+        server.strip_prefix("https://").into_iter().chain(advertised.into_iter().chain(second).map(String::as_str));
+    let mut addresses = Vec::new();
+    for name in Vec::from_iter(names) {
+        if let Ok(Ok(found)) = timeout(LOOKUP_TIMEOUT, lookup_host(name)).await {
+            addresses.extend(found);
+        }
+        if addresses.iter().any(|address| address.is_ipv4() && !address.ip().is_loopback() && has_route(address.ip())) {
+            break;
+        }
+    }
+    match choose(&addresses, has_route, ip::is_own) {
+        // With 1:1 NAT, the node's address belongs to a router, which may not send packets back to this machine.
+        Some(direct) if IpAddr::V4(*direct.ip()) == node_ip && !ip::is_own(node_ip) => {
+            let local = SocketAddrV4::new(Ipv4Addr::LOCALHOST, direct.port());
+            let is_here = matches!(timeout(LOOKUP_TIMEOUT, TcpStream::connect(local)).await, Ok(Ok(_)));
+            WayToApi::Direct(if is_here { local } else { direct })
+        }
+        Some(direct) => WayToApi::Direct(direct),
+        None => {
+            // The machine of this server may be no node, and that of another server may be one.
+            addresses.extend(running.addresses.iter().filter_map(|other| other.parse::<SocketAddr>().ok()));
+            WayToApi::ThroughNode(addresses)
+        }
+    }
+}
+
+fn has_route(address: IpAddr) -> bool {
+    ip::address_towards(address).is_some()
+}
+
+/// The first IPv4 address of a server that has a route. A server of this machine without such an address is reached at
+/// loopback, because its port takes both IP families.
+fn choose(
+    addresses: &[SocketAddr],
+    has_route: impl Fn(IpAddr) -> bool,
+    is_own: impl Fn(IpAddr) -> bool,
+) -> Option<SocketAddrV4> {
+    let of_ipv4 = addresses.iter().filter_map(|address| match address {
+        SocketAddr::V4(address) if has_route((*address.ip()).into()) => Some(*address),
+        _ => None,
+    });
+    of_ipv4.min_by_key(|address| address.ip().is_loopback()).or_else(|| {
+        let own = addresses.iter().find(|address| is_own(address.ip()))?;
+        Some(SocketAddrV4::new(Ipv4Addr::LOCALHOST, own.port()))
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn pods_get_an_ipv4_address_with_a_route() {
+        let has_route = |address: IpAddr| address.to_string() != "192.0.2.9";
+        let is_own = |address: IpAddr| address.to_string() == "2001:db8::5";
+        for (addresses, want) in [
+            ("127.0.0.1:1 [2001:db8::1]:2 192.0.2.1:3 192.0.2.2:4", "192.0.2.1:3"),
+            ("127.0.0.2:1 192.0.2.9:2", "127.0.0.2:1"),
+            ("[2001:db8::5]:1", "127.0.0.1:1"),
+            ("[2001:db8::1]:1 192.0.2.9:2", ""),
+        ] {
+            let parsed: Vec<SocketAddr> = addresses.split(' ').map(|word| word.parse().expect("an address")).collect();
+            assert_eq!(choose(&parsed, has_route, is_own), want.parse().ok(), "{addresses}");
+        }
+    }
+}

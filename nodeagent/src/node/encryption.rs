@@ -1,0 +1,156 @@
+//! Describes this node's part in the network between the nodes, for `status.network`.
+//!
+//! A node that joins changes a path of every other node twice: the path is undecided, and then it works. So a change of
+//! paths alone waits a moment, and mostly undoes itself before it costs a write.
+
+use std::net::IpAddr;
+use std::path::Path;
+
+use minipod_proto::encryption::MAX_PATHS;
+use minipod_proto::v1::{self, EncryptionStage};
+
+use crate::net::encryption::{EncryptionReport, NodeKey, PublicKey, Stage};
+
+/// The longest problem in the node's status, in characters.
+const MAX_PROBLEM_CHARS: usize = 1_000;
+
+/// The facts that other nodes need to reach this node with WireGuard.
+#[derive(Debug, Clone, Default)]
+pub struct OwnPeer {
+    /// `None` while the agent cannot write the key.
+    pub key: Option<PublicKey>,
+    /// The UDP port.
+    pub port: u16,
+    /// The machine's own addresses.
+    pub addresses: Vec<IpAddr>,
+    /// Whether the operator says so. The API server adds what it sees.
+    pub is_behind_nat: bool,
+}
+
+impl OwnPeer {
+    /// Reads or makes the key, unless it is known. A plain cluster works without it, also on a full disk.
+    pub fn load_key(&mut self, data_dir: &Path) {
+        if self.key.is_none() {
+            match NodeKey::load_or_create(data_dir) {
+                Ok(key) => self.key = Some(key.public()),
+                Err(error) => tracing::debug!(%error, "the node has no key for WireGuard"),
+            }
+        }
+    }
+
+    /// The value of `status.network`.
+    #[must_use]
+    pub fn status(&self, report: &EncryptionReport) -> v1::NodeNetwork {
+        v1::NodeNetwork {
+            stage: EncryptionStage::from(report.stage).into(),
+            problem: report.problem.iter().flat_map(|problem| problem.chars()).take(MAX_PROBLEM_CHARS).collect(),
+            public_key: self.key.map(|key| key.to_string()).unwrap_or_default(),
+            port: self.port.into(),
+            addresses: self.addresses.iter().map(IpAddr::to_string).collect(),
+            is_behind_nat: self.is_behind_nat,
+            implementation: report.implementation.to_owned(),
+            paths: report.paths.iter().take(MAX_PATHS).cloned().collect(),
+            more_paths: i32::try_from(report.paths.len().saturating_sub(MAX_PATHS)).unwrap_or(i32::MAX),
+            ..v1::NodeNetwork::default()
+        }
+    }
+}
+
+/// When the node's status must show a new report.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum ReportUrgency {
+    Never,
+    Later,
+    Now,
+}
+
+/// The network's latest report, and the one that the node's status shows.
+#[derive(Debug, Default)]
+pub(super) struct DampedReport {
+    pub(super) latest: EncryptionReport,
+    pub(super) shown: EncryptionReport,
+    /// The stage that a registration has brought to a plain node, until the routes bring the peers. A report without
+    /// peers has no paths, which would mean that all paths work.
+    pub(super) without_peers: Option<Stage>,
+}
+
+impl DampedReport {
+    /// Notes the stage of a registration.
+    pub(super) fn note_registration(&mut self, stage: Stage) {
+        self.without_peers = (self.shown.wanted == Stage::Off && stage != Stage::Off).then_some(stage);
+    }
+
+    /// Takes the network's report.
+    pub(super) fn note(&mut self, report: EncryptionReport) -> ReportUrgency {
+        self.latest = report;
+        let summary = |report: &EncryptionReport| (report.wanted, report.stage, report.implementation);
+        if summary(&self.latest) != summary(&self.shown) || self.latest.problem != self.shown.problem {
+            ReportUrgency::Now
+        } else if self.latest.paths == self.shown.paths {
+            ReportUrgency::Never
+        } else {
+            ReportUrgency::Later
+        }
+    }
+
+    /// Shows the latest report, unless the node waits for its peers. Returns whether the status changes.
+    pub(super) fn show_latest(&mut self) -> bool {
+        let is_new = self.without_peers.is_none() && self.latest != self.shown;
+        if is_new {
+            self.shown.clone_from(&self.latest);
+        }
+        is_new
+    }
+}
+
+/// The likely cause of a broken plain network on a node with the address `named`, whose packets come from `seen`.
+pub(super) fn translated_address(named: IpAddr, seen: IpAddr) -> String {
+    format!(
+        "this node names the address {named}, but its packets come from {seen}: if the router passes all packets for \
+         {seen} to this machine, use `minictl join --address {seen}` or the agent's --node-ip={seen}; behind any other \
+         NAT, run `minictl network encrypt`"
+    )
+}
+
+#[cfg(test)]
+mod tests {
+    use minipod_proto::v1::NodePath;
+
+    use super::*;
+
+    fn report(stage: Stage, paths: usize) -> EncryptionReport {
+        EncryptionReport { wanted: stage, stage, paths: vec![NodePath::default(); paths], ..Default::default() }
+    }
+
+    #[test]
+    fn a_path_that_is_soon_decided_costs_no_report() {
+        let mut reports = DampedReport::default();
+        assert_eq!(reports.note(report(Stage::On, 0)), ReportUrgency::Now);
+        assert!(reports.show_latest());
+        assert_eq!(reports.note(report(Stage::On, 1)), ReportUrgency::Later);
+        assert_eq!(reports.note(report(Stage::On, 0)), ReportUrgency::Never);
+        assert!(!reports.show_latest());
+        let failed = EncryptionReport { problem: Some("no device".into()), ..report(Stage::On, 0) };
+        assert_eq!(reports.note(failed), ReportUrgency::Now);
+    }
+
+    #[test]
+    fn a_new_node_shows_its_stage_only_with_its_peers() {
+        let mut reports = DampedReport::default();
+        reports.note_registration(Stage::On);
+        reports.note(report(Stage::On, 0));
+        assert!(!reports.show_latest() && reports.shown.stage == Stage::Off);
+        reports.without_peers = None;
+        assert!(reports.show_latest());
+        reports.note_registration(Stage::On);
+        assert_eq!(reports.without_peers, None, "a new session must not make the node wait");
+    }
+
+    #[test]
+    fn the_status_has_a_bounded_size() {
+        let long = EncryptionReport { problem: Some("ä".repeat(5_000)), ..report(Stage::Sending, MAX_PATHS + 3) };
+        let status = OwnPeer::default().status(&long);
+        assert_eq!((status.stage(), status.paths.len(), status.more_paths), (EncryptionStage::Sending, MAX_PATHS, 3));
+        assert_eq!(status.problem.chars().count(), MAX_PROBLEM_CHARS);
+    }
+}
