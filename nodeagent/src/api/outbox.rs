@@ -109,6 +109,13 @@ impl Outbox {
         self.changed.notify_one();
     }
 
+    /// Replaces the node's status if one waits. An older status must not follow a registration.
+    pub fn renew_node_status(&self, status: &NodeStatus) {
+        if let Some(waiting) = &mut lock(&self.inner).node {
+            waiting.clone_from(status);
+        }
+    }
+
     /// Waits until there may be something to send. Cancel safe.
     pub async fn changed(&self) {
         let events_due = lock(&self.inner).events_due;

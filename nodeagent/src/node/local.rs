@@ -155,7 +155,9 @@ impl LocalNode {
     /// The Node object to register.
     #[must_use]
     pub fn object(&self) -> Node {
-        status::node_object(&self.name, &self.settings.labels, &self.settings.taints, self.measure())
+        let status = self.measure();
+        self.inputs.outbox.renew_node_status(&status);
+        status::node_object(&self.name, &self.settings.labels, &self.settings.taints, status)
     }
 
     /// Measures the node and reports its status if that has changed. Does nothing and returns `false` if the last

@@ -1,0 +1,211 @@
+//! Looks after the open pod network: repairs what other programs have changed, probes the other nodes, follows the
+//! encrypted paths, and records the results for the node's status.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use tokio::time::{Instant, sleep, timeout, timeout_at};
+
+use super::NodeNetwork;
+use crate::net::encryption::{EncryptionReport, Stage};
+use crate::net::{Changes, NetError, Network, Reachability};
+use crate::node::encryption::ReportUrgency;
+use crate::node::lock;
+use crate::node::problems::Part;
+use crate::report::chain;
+
+/// How often the agent repairs routes and packet rules. A firewall service that reloads its rules deletes the agent's
+/// rules, and a node that could not be reached may be reachable now.
+pub(super) const REPAIR_EVERY: Duration = Duration::from_secs(30);
+/// How often the agent repairs them while the packet rules or the WireGuard device fail.
+const RETRY_EVERY: Duration = Duration::from_secs(5);
+/// The agent waits this long after a change of network interfaces (links) or routes, because more changes follow: an
+/// interface that comes up gets its address and its routes.
+const SETTLE: Duration = Duration::from_millis(200);
+/// The time between two probes of the other nodes. The first value applies while the agent does not know yet how it can
+/// reach some of them. The second value applies otherwise.
+const PROBE_EVERY: (Duration, Duration) = (Duration::from_secs(1), Duration::from_secs(30));
+/// A change of paths alone waits this long for the node's status: the first value, and the second for each other node.
+const PATHS_DELAY: (Duration, Duration) = (Duration::from_millis(500), Duration::from_millis(10));
+
+impl NodeNetwork {
+    /// Runs `work`, which changes the routes, and records its result and the network's new state.
+    pub(super) async fn perform(
+        &self,
+        network: Arc<Network>,
+        work: impl FnOnce(&Network) -> Result<(), NetError> + Send + 'static,
+    ) {
+        let done = tokio::task::spawn_blocking(move || (work(&network), network)).await;
+        // An error means that the agent is ending.
+        let Ok((outcome, network)) = done else { return };
+        self.note_routes(outcome);
+        self.observe(network).await;
+    }
+
+    /// Records whether other nodes can be reached, and the state of the encryption.
+    pub(super) async fn observe(&self, network: Arc<Network>) {
+        let _in_order = self.observing.lock().await;
+        let read = tokio::task::spawn_blocking(move || (network.reachability(), network.encryption())).await;
+        // An error means that the agent is ending.
+        let Ok((reach, report)) = read else { return };
+        self.note_encryption(report);
+        let before = std::mem::replace(&mut *lock(&self.reach), reach.clone());
+        if before != reach {
+            if let Reachability::Broken(why) = &reach {
+                tracing::warn!(why, "pods of other nodes cannot be reached");
+            }
+            // The paths explain the condition, so the status shows both together.
+            lock(&self.encryption).show_latest();
+            self.changed.notify_one();
+        }
+    }
+
+    pub(super) fn note_encryption(&self, report: EncryptionReport) {
+        let is_needed = report.wanted >= Stage::Sending;
+        // A success in a plain cluster would make the first failure count only after some time.
+        if is_needed || self.problems.fails(Part::Encryption) {
+            self.problems.note(Part::Encryption, report.problem.clone().filter(|_| is_needed).map_or(Ok(()), Err));
+        }
+        let mut reports = lock(&self.encryption);
+        if report.problem.is_some() && reports.latest.problem.is_none() {
+            self.config.paths_changed.notify_one();
+        }
+        match reports.note(report) {
+            ReportUrgency::Now if reports.show_latest() => self.changed.notify_one(),
+            ReportUrgency::Later => self.paths_waiting.notify_one(),
+            _ => {}
+        }
+    }
+
+    /// The state of the encryption for the node's status.
+    #[must_use]
+    pub fn encryption(&self) -> EncryptionReport {
+        lock(&self.encryption).shown.clone()
+    }
+
+    /// Adapts the routes and the node's status to changed paths, and tries a failed WireGuard device again. Never
+    /// returns.
+    pub async fn keep_following_paths(&self) {
+        let routes = async {
+            loop {
+                let has_problem = lock(&self.encryption).latest.problem.is_some();
+                // Both arms are cancel safe: `Notify` keeps a wake-up.
+                tokio::select! {
+                    () = self.config.paths_changed.notified() => sleep(SETTLE).await,
+                    () = sleep(RETRY_EVERY), if has_problem => {}
+                }
+                if let Some(network) = self.now() {
+                    self.perform(network, Network::restore_routes).await;
+                }
+            }
+        };
+        let status = async {
+            loop {
+                self.paths_waiting.notified().await;
+                let count = lock(&self.nodes).as_ref().map_or(0, |others| others.nodes.len());
+                sleep(PATHS_DELAY.0 + PATHS_DELAY.1 * u32::try_from(count).unwrap_or(u32::MAX)).await;
+                if lock(&self.encryption).show_latest() {
+                    self.changed.notify_one();
+                }
+            }
+        };
+        tokio::select! {
+            () = routes => {}
+            () = status => {}
+        }
+    }
+
+    /// Repairs routes and packet rules that other programs have changed. Never returns. The kernel removes routes
+    /// together with their link, so the agent restores routes at once. The agent checks everything else at regular
+    /// intervals.
+    pub async fn keep_repaired(&self) {
+        self.keep_repaired_every(REPAIR_EVERY).await;
+    }
+
+    pub(super) async fn keep_repaired_every(&self, interval: Duration) {
+        let mut repaired = Instant::now();
+        let mut changes = Changes::listen().map_err(|error| {
+            tracing::warn!(%error, "changes of links and routes are seen late");
+        });
+        loop {
+            let change = async {
+                match &mut changes {
+                    Ok(changes) => changes.next().await,
+                    Err(()) => std::future::pending().await,
+                }
+            };
+            // The deadline is fixed, so that changes of links cannot postpone the repair.
+            let due = repaired + if self.problems.fails(Part::Firewall) { RETRY_EVERY } else { interval };
+            if let Ok(outcome) = timeout_at(due, change).await {
+                if let Err(error) = outcome {
+                    tracing::warn!(%error, "changes of links and routes are seen late");
+                    changes = Err(());
+                }
+                sleep(SETTLE).await;
+                if let Ok(changes) = &mut changes {
+                    changes.skip();
+                }
+            }
+            if Instant::now() >= due {
+                self.repair().await;
+                repaired = Instant::now();
+            } else if let Some(network) = self.now() {
+                self.perform(network, Network::restore_routes).await;
+            }
+        }
+    }
+
+    async fn repair(&self) {
+        let Some(network) = self.now() else { return };
+        self.perform(Arc::clone(&network), Network::repair).await;
+        // The network's lock may be held while nft runs. An error means that the agent is ending.
+        if let Ok(outcome) = tokio::task::spawn_blocking(move || network.rules_outcome()).await {
+            self.problems.note(Part::Firewall, outcome);
+        }
+    }
+
+    /// Probes the other nodes again and again. Never returns.
+    pub async fn keep_probing(&self) {
+        let (soon, late) = PROBE_EVERY;
+        loop {
+            sleep(soon).await;
+            let Some(network) = self.now() else { continue };
+            let prober = Arc::clone(&network);
+            let is_undecided = match tokio::task::spawn_blocking(move || prober.probe_nodes()).await {
+                Ok(Ok(probe)) => {
+                    if probe.has_new_paths {
+                        self.perform(network, Network::restore_routes).await;
+                    } else {
+                        self.observe(network).await;
+                    }
+                    probe.is_undecided
+                }
+                Ok(Err(error)) => {
+                    tracing::warn!(error = chain(&error), "it is not known whether pods reach other nodes");
+                    false
+                }
+                // The agent is ending.
+                Err(_) => false,
+            };
+            if !is_undecided {
+                // Cancel safe: `Notify` keeps a wake-up. After the timeout the next probe runs even if no node has
+                // changed.
+                let _ = timeout(late, self.nodes_changed.notified()).await;
+            }
+        }
+    }
+
+    /// Records the result of a change of routes. Logs a problem once when it begins, and once when it is over.
+    fn note_routes(&self, outcome: Result<(), NetError>) {
+        let now = outcome.err().map(|error| chain(&error)).unwrap_or_default();
+        let before = std::mem::replace(&mut *lock(&self.route_problem), now.clone());
+        if before != now {
+            self.changed.notify_one();
+        }
+        match (before == now, now.is_empty()) {
+            (true, _) => {}
+            (false, true) => tracing::info!("the pods of all other nodes have a route again"),
+            (false, false) => tracing::warn!(error = now, "pods of other nodes cannot be reached"),
+        }
+    }
+}
