@@ -364,7 +364,7 @@ fn selected_name(fields: &str) -> Option<String> {
 /// must already have that power. For an API server this means every right, because it gets the CA's key.
 fn join_token(bytes: &[u8]) -> Result<Vec<Right>, DecodeError> {
     let of_daemon = match Daemon::parse(&CreateJoinTokenRequest::decode(bytes)?.daemon) {
-        Some(Daemon::ApiServer) => Some(Right::new("*", "*", "*")),
+        Some(Daemon::ApiServer | Daemon::Machine) => Some(Right::new("*", "*", "*")),
         Some(Daemon::Scheduler) => Some(Right { name: SCHEDULER.to_owned(), ..Right::new("impersonate", "", "users") }),
         Some(Daemon::Node) | None => None,
     };

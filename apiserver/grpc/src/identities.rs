@@ -14,7 +14,7 @@ use minipod_apiserver_members::Members;
 use minipod_apiserver_pki::{Pki, PkiSlot};
 use minipod_apiserver_storage::{CommitOutcome, Guard, Item, KeyWrite, error::ApiError, keys};
 use minipod_apiserver_tunnels::{
-    servers::{second_addresses, secure_addresses},
+    servers::{second_addresses, secure_addresses, without_machine_tokens},
     sessions::Identity,
 };
 use minipod_apiserver_write::chain::WriteChain;
@@ -298,6 +298,14 @@ impl IdentitiesApi {
         }
         if !(0..=MOST_USES).contains(&uses) {
             return Err(wrong(format!("uses: {uses}, want 0 to {MOST_USES}; 0 is one machine")));
+        }
+        if daemon == Daemon::Machine
+            && let Some(old) = without_machine_tokens(&self.chain.registry.cache)
+        {
+            return Err(Status::failed_precondition(format!(
+                "the API server at {old} is too old for a token for a machine; upgrade it, or let the machine join \
+                 twice, with tokens --for=apiserver and --for=node"
+            )));
         }
         let (pki, servers) = (self.pki()?, self.servers()?);
         let authority =

@@ -141,6 +141,7 @@ async fn a_join_token_needs_the_rights_of_its_daemon() {
     eve.create_join_token(&request("node")).await.expect("a node");
     refused(eve.create_join_token(&request("scheduler")).await, "cannot impersonate");
     refused(eve.create_join_token(&request("apiserver")).await, "cluster-admin allows it");
+    refused(eve.create_join_token(&request("machine")).await, "cluster-admin allows it");
 }
 
 #[tokio::test]

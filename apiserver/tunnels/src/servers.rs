@@ -41,6 +41,12 @@ pub fn second_addresses(own: &Identity, cache: &Cache) -> BTreeMap<String, Strin
     others.chain([(own.secure.clone(), own.second.clone())]).filter(|(_, second)| !second.is_empty()).collect()
 }
 
+/// The address of a running API server whose release has no tokens for a machine. They came with the encryption.
+pub fn without_machine_tokens(cache: &Cache) -> Option<String> {
+    let mut replicas = cache.replicas().into_values();
+    replicas.find(|seen| !seen.knows_encryption && seen.at.elapsed() < SILENCE).map(|seen| seen.address)
+}
+
 /// The flags of all running API servers, of those that should be equal on all. This server comes first.
 pub fn flags_of_running(own: &Identity, cache: &Cache) -> Vec<ServerFlags> {
     let mut others = BTreeMap::new();
