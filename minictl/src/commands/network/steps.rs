@@ -2,6 +2,7 @@
 //! on the present state, so a second run continues where the first has ended.
 
 use minipod_proto::Resource;
+use minipod_proto::encryption::is_absent;
 use minipod_proto::v1::EncryptionStage::{Off, On, Prepared, Unspecified};
 use minipod_proto::v1::node_path::State;
 use minipod_proto::v1::{EncryptionStage, Node};
@@ -84,14 +85,14 @@ fn refusals(wish: Wish, stage: EncryptionStage, nodes: &[Node], survey: &Survey<
     }
     let Some(next) = stage.next_towards(wish.goal) else { return Vec::new() };
     let mut lines = Vec::new();
-    let absent = names(nodes, network::is_absent);
+    let absent = names(nodes, is_absent);
     if !absent.is_empty() && !wish.ignores_absent_nodes && next != Off {
         lines.push(format!(
             "the cluster has no contact with {}: start the agent there, or add --ignore-absent-nodes",
             listed(&absent)
         ));
     }
-    let old = survey.names(|node| node.network().is_none());
+    let old = survey.names(network::has_old_agent);
     if wish.goal == On && !old.is_empty() {
         lines.push(network::old_agents(&old));
     }
@@ -207,6 +208,8 @@ mod tests {
         let rows = [
             ("", Off, "", "set On"),
             ("", Off, "a Off; b Off nat", "set Prepared"),
+            ("", Off, "a Off; b unreported", "set Prepared"),
+            ("", Prepared, "a Prepared; b unreported", "wait Slow: the stage Prepared is not reached on node b"),
             ("", Off, "a Off; b old", "fail Lasting: the agent of node b is too old"),
             ("", Off, "a Off; b Off absent", "fail Lasting: the cluster has no contact with node b"),
             ("ignore", Off, "a Off; b Off absent", "set Prepared"),
@@ -215,7 +218,7 @@ mod tests {
             ("", Prepared, "a Off no-wireguard; b Off", "wait Slow: the stage Prepared is not reached on node b"),
             ("", Prepared, "a Off no-wireguard; b Prepared !a", "retreat NoWireGuard: node a cannot encrypt: install"),
             ("", Prepared, "a Prepared; b old", "retreat Lasting: the agent of node b is too old"),
-            ("", Prepared, "a Prepared ?b; b Prepared", "wait Slow: node a has not finished probing node b"),
+            ("", Prepared, "a Prepared ?b; b Prepared", "wait Slow: node a has no answer yet from node b"),
             ("", Prepared, "a Prepared; b Prepared !a", "wait Slow: node a has no working path to node b"),
             ("late", Prepared, "a Prepared; b Prepared !a", "retreat Slow: node a has no working path to node b"),
             ("", Prepared, "a Prepared b@c more=1; b Prepared a<1200; c Prepared", "set Sending"),

@@ -4,13 +4,14 @@ use std::time::Duration;
 
 use minipod_client::{Client, ClientError, Query};
 use minipod_proto::Resource;
+use minipod_proto::encryption::is_absent;
 use minipod_proto::v1::{EncryptionStage, Node};
 use tokio::time::{Instant, sleep};
 
 use super::steps::{self, Obstacle, ObstacleKind, Step, Wish};
 use crate::console::{ProgressLine, print, print_warning};
 use crate::error::CliError;
-use crate::view::network::{Survey, is_absent, listed};
+use crate::view::network::{Survey, listed};
 use crate::view::text;
 
 /// The default time to wait in one stage. Nodes find a relay within 30 s. The help of `--timeout` names this value.

@@ -1,11 +1,11 @@
 //! Builds nodes with their reports from a short notation, for tests.
 
-use minipod_proto::Resource;
 use minipod_proto::encryption::{DEFAULT_PORT, NETWORK_UNAVAILABLE};
 use minipod_proto::v1::node_path::State;
 use minipod_proto::v1::{EncryptionStage, Node, NodeAddress, NodeNetwork, NodePath, Time};
+use minipod_proto::{Resource, features};
 
-/// Nodes are separated by `;`. Each has its name, its stage or `old`, and any of these words:
+/// Nodes are separated by `;`. Each has its name, its stage, `old` or `unreported`, and any of these words:
 ///
 /// - `nat`, `relay`, `ipv6`, `absent`, `unready`, `cut-off`, `no-wireguard`, `port=N`, `more=N`
 /// - a path to node b: `!b` (broken), `?b` (undecided), `b@hub` (relayed), `b<1200` (narrow)
@@ -18,6 +18,7 @@ fn node(notation: &str) -> Node {
     let mut node = Node::default();
     node.meta_mut().name = words.next().expect("a name").to_owned();
     let stage = words.next().expect("a stage");
+    node.status_mut().declared_features.extend((stage != "old").then(|| features::ENCRYPTION.to_owned()));
     let stage = EncryptionStage::ALL.into_iter().find(|known| known.name() == stage);
     let mut network = NodeNetwork { port: DEFAULT_PORT.into(), ..NodeNetwork::default() };
     network.set_stage(stage.unwrap_or_default());

@@ -15,9 +15,9 @@ mod tests;
 use std::collections::BTreeMap;
 use std::net::Ipv6Addr;
 
-use minipod_proto::encryption::NETWORK_UNAVAILABLE;
+use minipod_proto::encryption::{NETWORK_UNAVAILABLE, is_absent};
 use minipod_proto::v1::{EncryptionStage, Node};
-use minipod_proto::{Resource, node_loss};
+use minipod_proto::{Resource, features};
 
 /// Maximum number of nodes that a list in a sentence names.
 const MAX_NAMES: usize = 4;
@@ -132,7 +132,7 @@ impl<'a> Survey<'a> {
             return Some(Remark::new(Weight::Risk, text));
         }
         let plain = in_stage(EncryptionStage::Off);
-        let old = self.names(|node| node.network().is_none());
+        let old = self.names(has_old_agent);
         if in_stage(EncryptionStage::On).is_empty() {
             let first = if old.is_empty() { "" } else { "upgrade all machines, and " };
             let text = format!("packets between the nodes are not encrypted: {first}run `minictl network encrypt`");
@@ -144,7 +144,8 @@ impl<'a> Survey<'a> {
     /// `names` are nodes for which [`needs_encryption`] holds.
     fn needs_of_encryption(&self, names: &[&str]) -> Option<Remark> {
         let text = format!(
-            "a plain network probably cannot reach {}, because of NAT or an IPv6 address: run `minictl network encrypt`",
+            "a plain network probably cannot reach {}, because of NAT or an IPv6 address: run `minictl network \
+             encrypt`",
             listed(names)
         );
         let is_alone = self.count > 0 && self.present.len() < 2;
@@ -152,9 +153,9 @@ impl<'a> Survey<'a> {
     }
 }
 
-/// Whether a node is out of contact.
-pub fn is_absent(node: &Node) -> bool {
-    node_loss::is_marked_silent(node) || node_loss::unreachable(node).is_some()
+/// Whether a node's agent cannot encrypt. A missing report is no proof, because an old API server drops the report.
+pub fn has_old_agent(node: &Node) -> bool {
+    node.network().is_none() && !node.status().declared_features.iter().any(|name| name == features::ENCRYPTION)
 }
 
 /// Why a node cannot reach the cluster's stage.

@@ -113,7 +113,7 @@ impl Survey<'_> {
     fn sentences(&self, node: &Node, paths: Vec<(&str, Shape<'_>)>) -> Vec<Remark> {
         let mut groups: BTreeMap<(Shape<'_>, Option<Cause>), Vec<&str>> = BTreeMap::new();
         for (other, shape) in paths {
-            let is_indirect = matches!(shape, Shape::Broken | Shape::Relayed(_));
+            let is_indirect = !matches!(shape, Shape::Narrow(_));
             let cause = is_indirect.then(|| cause(node, self.present.get(other).copied()));
             groups.entry((shape, cause)).or_default().push(other);
         }
@@ -123,7 +123,7 @@ impl Survey<'_> {
             let why = cause.map(|cause| self.advice(node, &others, shape, cause)).unwrap_or_default();
             let text = match shape {
                 Shape::Broken => format!("node {name} has no working path to {ends}: {why}"),
-                Shape::Undecided => format!("node {name} has not finished probing {ends}"),
+                Shape::Undecided => format!("node {name} has no answer yet from {ends}; if none comes: {why}"),
                 Shape::Relayed(relay) => format!("node {name} reaches {ends} only through the relay {relay}: {why}"),
                 Shape::Narrow(bytes) => format!(
                     "node {name} sends packets of at most {bytes} bytes to {ends}: a link on the way has a small MTU"
@@ -131,7 +131,7 @@ impl Survey<'_> {
             };
             let weight = match (shape, cause) {
                 (Shape::Broken, _) if node.encryption_stage().sends_encrypted() => Weight::Fault,
-                (Shape::Broken, _) | (_, Some(Cause::ClosedPort)) => Weight::Risk,
+                (Shape::Broken, _) | (Shape::Relayed(_), Some(Cause::ClosedPort)) => Weight::Risk,
                 _ => Weight::Note,
             };
             remarks.push(Remark { weight, id: format!("{name} {shape:?} {cause:?}"), text });
@@ -141,7 +141,7 @@ impl Survey<'_> {
 
     /// The cause in words, with its remedy if there is one.
     fn advice(&self, node: &Node, others: &[&str], shape: Shape<'_>, cause: Cause) -> String {
-        let is_broken = shape == Shape::Broken;
+        let is_broken = shape <= Shape::Undecided;
         let off = if is_broken && self.count == 0 { "unless the other end is off, " } else { "" };
         let reason = match cause {
             Cause::ClosedPort => {
@@ -149,7 +149,8 @@ impl Survey<'_> {
                 let suspects = if others.len() == 1 || is_behind_nat(node) { others } else { &[] };
                 let ends = suspects.iter().filter_map(|other| self.present.get(*other).copied());
                 let ports = ports(ends.chain([node]).filter(|end| !is_behind_nat(end)));
-                return format!("{off}a firewall probably drops the packets; open {ports}");
+                let router = if is_behind_nat(node) { ", and let UDP out through the NAT router" } else { "" };
+                return format!("{off}a firewall probably drops the packets; open {ports}{router}");
             }
             Cause::OwnNat if is_broken => {
                 return format!("{off}it or a relay needs an open UDP port; `minictl network status` says which");

@@ -11,6 +11,7 @@ fn lines(remarks: &[Remark]) -> Vec<String> {
 fn each_trouble_has_its_cause_and_its_remedy() {
     let closed = "a firewall probably drops the packets; open UDP port 7657 on";
     let label = "allow a node that both reach: minictl label node NAME minipod.dev/relay=true";
+    let router = "and let UDP out through the NAT router";
     let no_relay = "and there is no relay that both reach;";
     let plain = "Note: packets between the nodes are not encrypted: run `minictl network encrypt`";
     let unfinished = "Risk: the change of the encryption is not finished on nodes a and b: if no command works on it, \
@@ -47,7 +48,8 @@ fn each_trouble_has_its_cause_and_its_remedy() {
             "a On !c; b On !c; c On !a !b",
             format!("Fault: node c has no working path to nodes a and b: {closed} node c"),
         ),
-        ("a On !b; b On nat", format!("Fault: node b has no working path to node a: {closed} node a")),
+        ("a On !b; b On nat", format!("Fault: node b has no working path to node a: {closed} node a, {router}")),
+        ("a On ?b; b On", format!("Note: node a has no answer yet from node b; if none comes: {closed} nodes a and b")),
         (
             "a On nat !b; b On nat",
             format!("Fault: node a has no working path to node b: both ends are behind NAT, {no_relay} {label}"),
