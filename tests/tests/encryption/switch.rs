@@ -41,7 +41,7 @@ async fn encryption_goes_on_and_off_under_requests() {
     let mut open: Vec<Connection> = ways.iter().map(Way::open).collect();
 
     node_b.run(CLOSE_PORT);
-    let refusal = admin.run("network encrypt --timeout 8s");
+    let refusal = admin.run("network encrypt --timeout 6s");
     assert!(!refusal.status.success(), "{}", both(&refusal));
     assert_has(&both(&refusal), &["node-b", "UDP port 7657", "the network stays plain"]);
     assert_has(&admin.ok("network status"), &["encryption: Off"]);

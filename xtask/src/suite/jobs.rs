@@ -44,6 +44,7 @@ const HEAVY: &[(&str, &str)] = &[
     ("tests", "examples::overlap::overlap_loses_none"),
     ("tests", "gateway::continuity::none_of_100_000"),
     ("tests", "sidecars::fleet::"),
+    ("tests install", "anywhere::"),
     ("tests install", "recovery::"),
     ("tests install", "the_commands_of_the_installation"),
     ("tests install", "troubles::a_machine_waits"),
