@@ -208,6 +208,7 @@ impl Paths {
         ]);
         // The files of the pod network and of the node's login.
         all.extend(["ipam", "ports", "node.conf", "node.joined", "node.machine"].map(|name| self.data.join(name)));
+        all.extend([crate::net::encryption::NodeKey::FILE, "encryption.json"].map(|name| self.data.join(name)));
         all
     }
 

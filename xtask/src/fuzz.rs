@@ -7,7 +7,7 @@ use crate::run;
 use std::process::Command;
 
 /// Each fuzz target, with a directory of valid inputs to start from, if the project has one.
-const TARGETS: [(&str, Option<&str>); 22] = [
+const TARGETS: [(&str, Option<&str>); 24] = [
     ("manifest", Some("deploy/examples")),
     ("layer", None),
     ("image_config", Some("fuzz/seeds/image_config")),
@@ -20,7 +20,9 @@ const TARGETS: [(&str, Option<&str>); 22] = [
     ("cron_schedule", None),
     ("plugin_headers", None),
     ("ip_header", None),
+    ("hello", None),
     ("socket_tables", None),
+    ("uapi_answer", None),
     ("kernel_tables", None),
     ("rules_file", None),
     ("cel", Some("apiserver/cel/testdata")),

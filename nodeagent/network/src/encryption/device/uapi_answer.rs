@@ -1,0 +1,71 @@
+//! Parses an answer from the socket of `wireguard-go`: lines of `name=value`, of which the last is `errno`
+//! (<https://www.wireguard.com/xplatform/>). The fuzz target `uapi_answer` includes this file, so it uses nothing of
+//! this crate.
+
+use std::io;
+use std::net::{Ipv4Addr, SocketAddr};
+
+/// The state of a device. The answer to a change is empty.
+#[derive(Debug, Default, PartialEq, Eq)]
+pub struct UapiAnswer {
+    pub has_key: bool,
+    /// 0 if the device has no socket.
+    pub port: u16,
+    pub peers: Vec<UapiPeer>,
+}
+
+/// A peer in an answer.
+#[derive(Debug, Default, PartialEq, Eq)]
+pub struct UapiPeer {
+    pub key: [u8; 32],
+    pub endpoint: Option<SocketAddr>,
+    /// The ranges of IPv4, each with the length of its prefix.
+    pub allowed: Vec<(Ipv4Addr, u8)>,
+    pub keepalive_s: u16,
+    pub rx_bytes: u64,
+    pub tx_bytes: u64,
+}
+
+/// Skips unknown names, which later versions may add.
+///
+/// # Errors
+/// The answer's `errno`, or that the answer is malformed or incomplete. An error never quotes the answer, because the
+/// answer has the secret key.
+pub fn parse_answer(text: &str) -> io::Result<UapiAnswer> {
+    let mut answer = UapiAnswer::default();
+    // A last line without its end may be cut.
+    for (index, line) in text.split_inclusive('\n').map_while(|line| line.strip_suffix('\n')).enumerate() {
+        let malformed = || io::Error::other(format!("line {} of the answer of wireguard-go is malformed", index + 1));
+        match line.split_once('=').ok_or_else(malformed)? {
+            ("errno", "0") => return Ok(answer),
+            ("errno", code) => {
+                let errno = code.trim_start_matches('-').parse().map_err(|_| malformed())?;
+                return Err(io::Error::from_raw_os_error(errno));
+            }
+            (name, value) => read_field(&mut answer, name, value).ok_or_else(malformed)?,
+        }
+    }
+    Err(io::Error::new(io::ErrorKind::UnexpectedEof, "the answer of wireguard-go is incomplete"))
+}
+
+fn read_field(answer: &mut UapiAnswer, name: &str, value: &str) -> Option<()> {
+    let peer = answer.peers.last_mut();
+    match name {
+        "private_key" => answer.has_key = true,
+        "listen_port" => answer.port = value.parse().ok()?,
+        "public_key" => {
+            answer.peers.push(UapiPeer { key: hex::FromHex::from_hex(value).ok()?, ..UapiPeer::default() });
+        }
+        // A peer may send from a link-local address, such as `[fe80::1%eth0]:7657`. That must not hide the other peers.
+        "endpoint" => peer?.endpoint = value.parse().ok(),
+        "allowed_ip" if !value.contains(':') => {
+            let (base, prefix) = value.split_once('/')?;
+            peer?.allowed.push((base.parse().ok()?, prefix.parse().ok().filter(|bits| *bits <= 32)?));
+        }
+        "persistent_keepalive_interval" => peer?.keepalive_s = value.parse().ok()?,
+        "rx_bytes" => peer?.rx_bytes = value.parse().ok()?,
+        "tx_bytes" => peer?.tx_bytes = value.parse().ok()?,
+        _ => {}
+    }
+    Some(())
+}

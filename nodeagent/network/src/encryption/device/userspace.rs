@@ -1,0 +1,171 @@
+//! Starts `wireguard-go`, and reads and changes its device over its socket (<https://www.wireguard.com/xplatform/>).
+//!
+//! The program makes itself a daemon, so it outlives the agent and is not its child. It ends when its link or its
+//! socket is deleted, and its link goes when it ends.
+
+use std::fmt::Write as _;
+use std::io::{self, BufRead as _, BufReader, Read as _, Write as _};
+use std::os::unix::net::UnixStream;
+use std::os::unix::process::CommandExt as _;
+use std::path::{Path, PathBuf};
+use std::process::Command;
+use std::time::{Duration, Instant};
+use std::{fs, thread};
+
+use super::link::NAME_PREFIX;
+use super::uapi_answer::{UapiAnswer, UapiPeer, parse_answer};
+use super::{NodeKey, PeerState, PeerUpdate, PublicKey};
+use crate::Cidr;
+use crate::programs::find_program;
+
+pub(super) const PROGRAM: &str = "wireguard-go";
+/// The program has no option for another directory.
+pub(super) const SOCKET_DIR: &str = "/var/run/wireguard";
+/// The longest wait for the program. It only ends a hang.
+const PATIENCE: Duration = Duration::from_secs(20);
+/// The longest wait for the end of a process. The process of a link in another namespace may have the same socket.
+const ENDING: Duration = Duration::from_secs(3);
+
+/// Starts the program in this thread's namespace, and waits until it answers.
+pub(super) fn start(name: &str) -> io::Result<()> {
+    let Some(program) = find_program(PROGRAM) else {
+        let lack = "the kernel lacks the module wireguard: install it, or reboot if the kernel was upgraded, or install \
+                    the package wireguard-go";
+        return Err(io::Error::new(io::ErrorKind::Unsupported, lack));
+    };
+    let control = UserspaceControl::of(name);
+    // The process of a link that somebody has just deleted would take the new socket with it.
+    control.wait_for_end();
+    let mut command = Command::new(&program);
+    command.arg(name).current_dir("/").process_group(0);
+    // With one of these variables, the daemon would keep the pipes of `output` open.
+    command.env_remove("LOG_LEVEL").env_remove("WG_PROCESS_FOREGROUND");
+    let failed = |error: io::Error| io::Error::new(error.kind(), format!("start {program}: {error}"));
+    let output = command.output().map_err(failed)?;
+    if !output.status.success() {
+        // The program logs to its standard output. Its standard error has only a banner.
+        let log = String::from_utf8_lossy(&output.stdout);
+        let reason = log.lines().last().map_or_else(|| output.status.to_string(), str::to_owned);
+        return Err(failed(io::Error::other(reason)));
+    }
+    control.get().map(drop).map_err(failed)
+}
+
+/// Removes the sockets that killed processes have left. Their links are gone, so their names are unknown.
+pub(super) fn remove_stale_sockets() {
+    for entry in fs::read_dir(SOCKET_DIR).into_iter().flatten().flatten() {
+        let socket = entry.path();
+        if entry.file_name().to_string_lossy().starts_with(NAME_PREFIX) && nobody_listens(&socket) {
+            // A socket that stays does no harm: the program replaces it.
+            let _ = fs::remove_file(socket);
+        }
+    }
+}
+
+fn nobody_listens(socket: &Path) -> bool {
+    let error = UnixStream::connect(socket).err().map(|error| error.kind());
+    matches!(error, Some(io::ErrorKind::NotFound | io::ErrorKind::ConnectionRefused))
+}
+
+/// The way to one process of `wireguard-go`.
+#[derive(Debug, Clone)]
+pub(super) struct UserspaceControl {
+    socket: PathBuf,
+}
+
+impl UserspaceControl {
+    pub(super) fn of(name: &str) -> Self {
+        Self { socket: Path::new(SOCKET_DIR).join(format!("{name}.sock")) }
+    }
+
+    /// Whether the process has ended, or nobody can reach it any more.
+    pub(super) fn is_gone(&self) -> bool {
+        nobody_listens(&self.socket)
+    }
+
+    /// Waits until the process has ended. Call it after the link is deleted.
+    pub(super) fn wait_for_end(&self) {
+        // Each error means that waiting is of no use.
+        let _ = self.connect(ENDING).and_then(|mut stream| stream.read(&mut [0]));
+    }
+
+    /// `set_up` brings the link up.
+    pub(super) fn configure(
+        &self,
+        key: &NodeKey,
+        port: u16,
+        set_up: impl FnOnce() -> io::Result<()>,
+    ) -> io::Result<()> {
+        set_up()?;
+        let deadline = Instant::now() + PATIENCE;
+        let mut state = self.get()?;
+        // The program reports a taken port only after it has noticed that its link is up. A new device shows that
+        // moment by taking a random port.
+        while !state.has_key && state.port == 0 && Instant::now() < deadline {
+            thread::sleep(Duration::from_millis(5));
+            state = self.get()?;
+        }
+        // The program would close and open its sockets even for the same port.
+        if state.has_key && state.port == port {
+            return Ok(());
+        }
+        self.ask(&format!("set=1\nprivate_key={}\nlisten_port={port}\n\n", hex::encode(key.secret()))).map(drop)
+    }
+
+    pub(super) fn update(&self, updates: &[PeerUpdate<'_>]) -> io::Result<()> {
+        let mut request = "set=1\n".to_owned();
+        updates.iter().try_for_each(|update| write_update(&mut request, update)).map_err(io::Error::other)?;
+        self.ask(&(request + "\n")).map(drop)
+    }
+
+    pub(super) fn peers(&self) -> io::Result<Vec<PeerState>> {
+        Ok(self.get()?.peers.into_iter().map(peer_state).collect())
+    }
+
+    fn get(&self) -> io::Result<UapiAnswer> {
+        self.ask("get=1\n\n")
+    }
+
+    fn ask(&self, request: &str) -> io::Result<UapiAnswer> {
+        parse_answer(&self.exchange(request).map_err(|error| match error.kind() {
+            io::ErrorKind::WouldBlock => io::Error::other(format!("{PROGRAM} has not answered for {PATIENCE:?}")),
+            kind => io::Error::new(kind, format!("ask {PROGRAM} at {}: {error}", self.socket.display())),
+        })?)
+    }
+
+    fn exchange(&self, request: &str) -> io::Result<String> {
+        let mut stream = self.connect(PATIENCE)?;
+        stream.write_all(request.as_bytes())?;
+        let (mut lines, mut answer) = (BufReader::new(stream), String::new());
+        // An empty line ends the answer.
+        while lines.read_line(&mut answer)? > 1 {}
+        Ok(answer)
+    }
+
+    fn connect(&self, timeout: Duration) -> io::Result<UnixStream> {
+        let stream = UnixStream::connect(&self.socket)?;
+        stream.set_read_timeout(Some(timeout))?;
+        stream.set_write_timeout(Some(timeout))?;
+        Ok(stream)
+    }
+}
+
+fn write_update(request: &mut String, update: &PeerUpdate<'_>) -> std::fmt::Result {
+    writeln!(request, "public_key={}", hex::encode(update.key.0))?;
+    if update.is_removal {
+        writeln!(request, "remove=true")?;
+    }
+    if let Some(endpoint) = update.endpoint {
+        writeln!(request, "endpoint={endpoint}")?;
+    }
+    if let Some(seconds) = update.keepalive_s {
+        writeln!(request, "persistent_keepalive_interval={seconds}")?;
+    }
+    update.allow.iter().try_for_each(|range| writeln!(request, "allowed_ip={range}"))
+}
+
+fn peer_state(peer: UapiPeer) -> PeerState {
+    let UapiPeer { key, endpoint, allowed, keepalive_s, rx_bytes, tx_bytes } = peer;
+    let allowed = allowed.into_iter().map(|(base, prefix)| Cidr::around(base, prefix)).collect();
+    PeerState { key: PublicKey(key), endpoint, allowed, keepalive_s, rx_bytes, tx_bytes }
+}
