@@ -39,7 +39,8 @@ usage: cargo xtask COMMAND
   vm-test [FILTER...]     the node's tests as root in a virtual machine that has cgroup version 2 alone (--quick: both of
                          --selection, the most telling tests, and --clock, the fault that sets the clock;
                          --power: one whose power is cut; --nfs: two nodes with an NFS share;
-                         --features: freezing, backups, devices, helpers, metrics and a shutdown)
+                         --features: freezing, backups, devices, helpers, metrics and a shutdown;
+                         --wireguard: encryption with the kernel's WireGuard)
   arm-test [--release DIR]   install the release for arm64 in a virtual machine, and run pods there
   chaos [NAME] [--seed S] [--minutes N]   break whole clusters under load: the faults with NAME in their names, or a random mix
   chaos --all             every fault with all its seeds; goes on where it was stopped

@@ -17,7 +17,8 @@ const BOOT_MODULES: [&str; 4] = ["virtio_pci", "virtio_blk", "crc32c_generic", "
 /// type or packet rule.
 const MODULES: [&str; 6] = ["arch", "crypto", "fs", "lib", "net", "drivers/net"];
 /// Programs that the tests and the agent run.
-const PROGRAMS: [&str; 7] = ["ip", "nft", "iptables", "unshare", "nsenter", "umount", "apparmor_parser"];
+const PROGRAMS: [&str; 9] =
+    ["ip", "nft", "iptables", "unshare", "nsenter", "umount", "apparmor_parser", "wg", "wireguard-go"];
 /// The directory of iptables' extensions.
 const XTABLES: &str = "/usr/lib/x86_64-linux-gnu/xtables";
 
@@ -260,10 +261,7 @@ fn copy_test_data(root: &Path) -> Result<(), String> {
     copy_tree(root, Path::new(XTABLES))?;
     // This directory is cargo's `CARGO_TARGET_TMPDIR`.
     let tests = run::bin_dir().with_file_name("tmp");
-    for dir in [tests, run::root().join("nodeagent/podshim"), run::root().join("tests")] {
-        make_dir(&root.join(dir.strip_prefix("/").unwrap_or(&dir)))?;
-    }
-    Ok(())
+    make_dir(&root.join(tests.strip_prefix("/").unwrap_or(&tests)))
 }
 
 /// Copies the kernel's modules to `/lib/modules`.

@@ -109,9 +109,12 @@ const NFS: Suite = suite("tests", "nfs", &["--ignored", "--nocapture"]);
 /// The test of a node that loses its power several times.
 const POWER: &[Suite] = &[suite(NODEAGENT, "power_cut", &["--ignored", "--nocapture"])];
 
+/// The tests of encryption, on a kernel that has WireGuard. The ignored ones fail unless the kernel's device is used.
+const WIREGUARD: Suite = suite("nodeagent/network", LIBRARY, &["--include-ignored", "encryption::"]);
+
 /// Runs the suites. With filters, only tests whose names contain one of them run. `--quick` runs `--selection`
 /// and the chaos test `--clock`. `--power` runs the test of power cuts, and `--nfs` that of NFS.
-/// `--features` runs the tests of features that use cgroups.
+/// `--features` runs the tests of features that use cgroups, and `--wireguard` those of encryption.
 ///
 /// # Errors
 /// When something is missing, a test fails in the machine, or the machine does not end in time.
@@ -123,6 +126,7 @@ pub fn test(filters: &[&str]) -> Result<(), String> {
         ["--power"] => return suites(POWER, &[], Boot { has_power_cuts: true, time: Time::Real, ..FULL }),
         ["--nfs"] => return suites(&[NFS], &[], FULL),
         ["--features"] => return suites(FEATURES, &[], FULL),
+        ["--wireguard"] => return suites(&[WIREGUARD], &[], FULL),
         [] => return suites(ALL, &[], FULL),
         _ => {}
     }
@@ -189,7 +193,7 @@ fn suites(suites: &[Suite], filters: &[&str], boot: Boot) -> Result<(), String> 
     for (suite, program, arguments) in &chosen {
         let name = format!("{} {}", suite.dir, suite.program);
         let _ = writeln!(script, "echo '==> in the machine: {name}'");
-        let _ = writeln!(script, "cd {}", quoted(&run::root().join(suite.dir).to_string_lossy()));
+        let _ = writeln!(script, "mkdir -p {0}; cd {0}", quoted(&run::root().join(suite.dir).to_string_lossy()));
         let arguments: Vec<String> = arguments.iter().map(|argument| quoted(argument)).collect();
         let _ = writeln!(
             script,

@@ -27,7 +27,7 @@ mount --make-rshared /
 ip link set lo up
 # Load these modules now. The kernel would load them at their first use, but if two tests need one at the same time, it
 # can be missing for one of them.
-for module in overlay veth bridge nf_tables; do
+for module in overlay veth bridge nf_tables tun wireguard; do
     modprobe $module || end 91
 done
 echo "==> the machine: $(uname -sr), cgroup2 with $(cat /sys/fs/cgroup/cgroup.controllers)"
