@@ -6,6 +6,7 @@ mod failover;
 mod gateway;
 mod kubernetes_api;
 mod login;
+mod network;
 mod one_change;
 mod scrape;
 mod sidecar_release;
@@ -111,6 +112,8 @@ enum Bench {
     Login,
     /// The wake of a frozen and of a stopped app, and the memory of stopped apps.
     Sleep,
+    /// Throughput and round trip between the pods of two nodes: plain, by the tunnel, encrypted, and by `wg`.
+    Network,
     /// From `minictl up` to the first running pod.
     Up,
     /// The time to get over the loss of the store's leader, of an API server and of a node.
@@ -167,6 +170,7 @@ async fn main() -> ExitCode {
         Bench::OneChange(flags) => ("one-change", one_change::run(&flags).await),
         Bench::Sleep => ("sleep", sleep::run().await),
         Bench::Gateway(flags) => ("gateway", gateway::run(flags)),
+        Bench::Network => ("network", network::run().await.map_err(|error| error.to_string())),
         Bench::Up => ("up", up::run()),
         Bench::Login => ("login", login::run().await),
         Bench::Failover(flags) => ("failover", failover::run(&flags).await),

@@ -66,6 +66,7 @@ const BENCHES: &[Bench] = &[
     Bench { name: "density", binary: "minipod-bench", arguments: &["density"], needs: &[] },
     Bench { name: "sidecar-release", binary: "minipod-bench", arguments: &["sidecar-release"], needs: &[] },
     Bench { name: "sleep", binary: "minipod-bench", arguments: &["sleep"], needs: &[] },
+    Bench { name: "network", binary: "minipod-bench", arguments: &["network"], needs: &[] },
     Bench { name: "access", binary: "minipod-bench", arguments: &["access"], needs: &[] },
     Bench { name: "login", binary: "minipod-bench", arguments: &["login"], needs: &[] },
     Bench { name: "up", binary: "minipod-bench", arguments: &["up"], needs: &[] },

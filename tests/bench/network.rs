@@ -1,0 +1,197 @@
+//! The benchmark `network`: the throughput and the round trip of TCP between the pods of two nodes. It measures plain
+//! routes, the tunnel, encryption, and WireGuard that is set up by hand, in turns.
+
+use std::error::Error;
+use std::fs::File;
+use std::io::{self, Read as _, Write as _};
+use std::net::{Shutdown, TcpListener, TcpStream};
+use std::process::Command;
+use std::thread;
+use std::time::{Duration, Instant};
+
+use minictl::local::{NodeOptions, Options};
+use minipod_proto::Resource as _;
+use minipod_tests::cluster::{Cluster, bin_dir, pod, text};
+use minipod_tests::{kernel, wait};
+use nix::sched::{CloneFlags, setns};
+
+use super::{figure, percentile};
+
+const NODES: [&str; 2] = ["node-a", "node-b"];
+/// The first round is a warm-up.
+const ROUNDS: usize = 8;
+const SENDING: Duration = Duration::from_secs(2);
+const ROUND_TRIPS: usize = 1000;
+
+type Outcome<T> = Result<T, Box<dyn Error>>;
+
+/// A pod's address, and its network namespace.
+struct PodEnd {
+    address: String,
+    netns: File,
+}
+
+pub async fn run() -> Outcome<()> {
+    let (plain, tunnel, encrypted) = (two_nodes("never").await, two_nodes("always").await, two_nodes("needed").await);
+    let switched = encrypted.minictl(&["network", "encrypt"]);
+    if !switched.status.success() {
+        return Err(format!("minictl network encrypt: {}", text(&switched.stderr)).into());
+    }
+    let mut ways = Vec::new();
+    for (key, cluster) in [("plain", &plain), ("tunnel", &tunnel), ("encrypted", &encrypted), ("by_hand", &plain)] {
+        ways.push((key, [start_pod(cluster, key, 0).await?, start_pod(cluster, key, 1).await?]));
+    }
+    let by_hand = WireGuardByHand(&plain);
+    by_hand.connect(&ways[3].1)?;
+    let mut samples = [(); 4].map(|()| (Vec::new(), Vec::new()));
+    for _ in 0..ROUNDS {
+        for ((_, pods), (round_trips_us, throughputs_mb_s)) in ways.iter().zip(&mut samples) {
+            let (client, server) = connect(pods)?;
+            round_trips_us.push(round_trip_us(&client, &server)?);
+            throughputs_mb_s.push(throughput_mb_s(&client, &server)?);
+        }
+    }
+    let mut ratios: Vec<f64> = samples[2].1.iter().zip(&samples[3].1).map(|(ours, theirs)| ours / theirs).collect();
+    for ((key, _), (round_trips_us, throughputs_mb_s)) in ways.iter().zip(&mut samples) {
+        figure(&format!("{key}_mb_s"), percentile(&mut throughputs_mb_s[1..], 50));
+        figure(&format!("{key}_round_trip_us"), percentile(&mut round_trips_us[1..], 50));
+    }
+    figure("encrypted_to_by_hand", percentile(&mut ratios[1..], 50));
+    let is_kernel = !on_node(&encrypted, 0, "ip link show type wireguard")?.is_empty();
+    figure("kernel_wireguard", f64::from(u8::from(is_kernel)));
+    drop(by_hand);
+    for cluster in [plain, tunnel, encrypted] {
+        cluster.local.stop()?;
+    }
+    Ok(())
+}
+
+async fn two_nodes(tunnel: &str) -> Cluster {
+    let flags = vec![format!("--tunnel={tunnel}")];
+    let nodes = NODES.map(|name| NodeOptions { flags: flags.clone(), ..NodeOptions::with_memory(name, "1Gi") });
+    Cluster::start_with(Options::new(bin_dir(), nodes.into())).await
+}
+
+async fn start_pod(cluster: &Cluster, key: &str, node: usize) -> Outcome<PodEnd> {
+    let name = format!("{}-{node}", key.replace('_', "-"));
+    let manifest = format!(
+        "apiVersion: v1
+kind: Pod
+metadata: {{name: {name}}}
+spec:
+  nodeName: {}
+  containers:
+  - {{name: app, image: minipod.local/busybox, imagePullPolicy: IfNotPresent, command: [sleep, infinity]}}
+",
+        NODES[node]
+    );
+    cluster.create(pod(&manifest)).await;
+    let running = cluster.until_phase(&name, "Running").await;
+    let pid = kernel::containers(running.uid()).get("app").ok_or("a pod has no process")?.pid;
+    Ok(PodEnd { address: running.status().pod_ip.clone(), netns: File::open(format!("/proc/{pid}/ns/net"))? })
+}
+
+/// WireGuard between the nodes of a plain cluster, for one pair of pods. Dropping this value removes the devices.
+struct WireGuardByHand<'a>(&'a Cluster);
+
+impl WireGuardByHand<'_> {
+    /// The name is unique on the machine, because wireguard-go names its socket after it.
+    fn device(&self, node: usize) -> String {
+        format!("{}wg", self.0.local.names().netns(node))
+    }
+
+    fn connect(&self, pods: &[PodEnd; 2]) -> Outcome<()> {
+        let mut keys = Vec::new();
+        for node in 0..2 {
+            let device = self.device(node);
+            let script = format!(
+                "ip link add {device} type wireguard || env -u LOG_LEVEL wireguard-go {device}
+                wg genkey | wg set {device} listen-port 51820 private-key /dev/stdin
+                ip link set {device} up
+                wg show {device} public-key"
+            );
+            keys.push(on_node(self.0, node, &script)?);
+        }
+        for (node, other) in [(0, 1), (1, 0)] {
+            let (device, key, pod) = (self.device(node), &keys[other], &pods[other].address);
+            let endpoint = self.0.local.names().node_ip(other);
+            let script = format!(
+                "wg set {device} peer {key} endpoint {endpoint}:51820 allowed-ips {pod}
+                ip route add {pod} dev {device}"
+            );
+            on_node(self.0, node, &script)?;
+        }
+        Ok(())
+    }
+}
+
+impl Drop for WireGuardByHand<'_> {
+    fn drop(&mut self) {
+        for node in 0..2 {
+            // An error means that the device does not exist.
+            let _ = on_node(self.0, node, &format!("ip link delete {}", self.device(node)));
+        }
+    }
+}
+
+/// Runs a shell script in a node's network namespace, and returns its output.
+fn on_node(cluster: &Cluster, node: usize, script: &str) -> Outcome<String> {
+    let netns = format!("--net={}", cluster.local.names().netns_path(node).display());
+    let output = Command::new("nsenter").args([&netns, "sh", "-ec", script]).output()?;
+    if !output.status.success() {
+        return Err(format!("{script}: {}", text(&output.stderr)).into());
+    }
+    Ok(text(&output.stdout).trim().to_owned())
+}
+
+/// Makes a socket in a pod's namespace. The socket stays there when the thread has ended.
+fn in_pod<T: Send>(pod: &PodEnd, open: impl FnOnce() -> io::Result<T> + Send) -> io::Result<T> {
+    thread::scope(|scope| {
+        let inside = scope.spawn(|| {
+            setns(&pod.netns, CloneFlags::CLONE_NEWNET)?;
+            open()
+        });
+        inside.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic))
+    })
+}
+
+fn connect([from, to]: &[PodEnd; 2]) -> io::Result<(TcpStream, TcpStream)> {
+    let listener = in_pod(to, || TcpListener::bind((to.address.as_str(), 0)))?;
+    let target = listener.local_addr()?;
+    let client = in_pod(from, || TcpStream::connect_timeout(&target, wait::PATIENCE))?;
+    let (server, _) = listener.accept()?;
+    for stream in [&client, &server] {
+        stream.set_nodelay(true)?;
+        stream.set_read_timeout(Some(wait::PATIENCE))?;
+    }
+    Ok((client, server))
+}
+
+/// The median time of one byte to the server and back.
+fn round_trip_us(client: &TcpStream, server: &TcpStream) -> io::Result<f64> {
+    let mut times_us = Vec::new();
+    for _ in 0..ROUND_TRIPS {
+        let began = Instant::now();
+        for (mut sender, mut receiver) in [(client, server), (server, client)] {
+            sender.write_all(&[0])?;
+            receiver.read_exact(&mut [0])?;
+        }
+        times_us.push(began.elapsed().as_secs_f64() * 1e6);
+    }
+    Ok(percentile(&mut times_us, 50))
+}
+
+/// Sends for the time [`SENDING`], and ends the connection. A megabyte has a million bytes.
+fn throughput_mb_s(mut client: &TcpStream, server: &TcpStream) -> io::Result<f64> {
+    let (block, began) = (vec![0; 128 << 10], Instant::now());
+    let mut server = io::BufReader::with_capacity(block.len(), server);
+    let bytes = thread::scope(|scope| {
+        let receiver = scope.spawn(|| io::copy(&mut server, &mut io::sink()));
+        while began.elapsed() < SENDING {
+            client.write_all(&block)?;
+        }
+        client.shutdown(Shutdown::Write)?;
+        receiver.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic))
+    })?;
+    Ok(bytes as f64 / 1e6 / began.elapsed().as_secs_f64())
+}
