@@ -99,10 +99,13 @@ pub struct Args {
     #[arg(long, env = "MINIPOD_LOCAL_PORT", value_name = "PORT", default_value_t = 7650)]
     local_port: u16,
     /// The address of the secure port, which speaks TLS and needs a login, or off. Without this flag it is port 6443 at
-    /// the IP address of --listen, or at all IPv4 and IPv6 addresses without --listen. If that port is in use, the
-    /// server takes a free one.
+    /// the IP address of --listen, or at all IPv4 addresses without --listen. If that port is in use, the server takes
+    /// a free one.
     #[arg(long, env = "MINIPOD_SECURE_LISTEN", value_parser = port)]
     secure_listen: Option<Port>,
+    /// Without --listen and --secure-listen, listen at all IPv6 addresses too.
+    #[arg(long, env = "MINIPOD_IPV6")]
+    ipv6: bool,
     /// PEM file with the certificate of the cluster's CA. Without this flag, the first API server makes a CA in the
     /// directory pki of --data-dir, and the others get it from there.
     #[arg(long, env = "MINIPOD_CA_CERT", requires = "ca_key")]
@@ -210,7 +213,9 @@ impl Args {
     fn secure(&self) -> Option<SecureListen> {
         let default_ip = match self.listen {
             Some(Port::At(address)) => address.ip(),
-            None | Some(Port::Off) => ip::any_address(),
+            None | Some(Port::Off) if self.ipv6 => ip::any_address(),
+            // The firewall of an upgraded machine may cover only IPv4.
+            None | Some(Port::Off) => IpAddr::from([0, 0, 0, 0]),
         };
         match self.secure_listen {
             None => Some(SecureListen { address: SocketAddr::new(default_ip, DEFAULT_SECURE_PORT), or_any_port: true }),
@@ -386,6 +391,17 @@ mod tests {
         }
         let said = listen_of(&members, "d").expect_err("unknown").to_string();
         assert_eq!(said, "--name d: --peers has no such member, only a, b, c");
+    }
+
+    #[test]
+    fn the_secure_port_opens_for_ipv6_only_on_request() {
+        for (flags, address) in
+            [("", "0.0.0.0:6443"), ("--ipv6", "[::]:6443"), ("--ipv6 --listen=192.0.2.1:7", "192.0.2.1:6443")]
+        {
+            let words = std::iter::once("minipod-apiserver").chain(flags.split_whitespace());
+            let secure = Args::try_parse_from(words).expect(flags).secure().expect("a secure port");
+            assert_eq!(secure.address.to_string(), address);
+        }
     }
 
     #[test]

@@ -1,6 +1,10 @@
 //! Opens the store: connects to an etcd, or opens an embedded store and serves it to its other members and clients.
 
-use std::{net::SocketAddr, path::Path, sync::Arc};
+use std::{
+    net::{IpAddr, SocketAddr},
+    path::Path,
+    sync::Arc,
+};
 
 use minipod_apiserver_members::{
     Members,
@@ -13,7 +17,7 @@ use minipod_apiserver_tunnels::{
     relay::{Dialer, RelayApi},
     sessions::Identity,
 };
-use minipod_component_base::{ip, metrics::Registry as Metrics};
+use minipod_component_base::metrics::Registry as Metrics;
 use minipod_proto::v1::{
     key_peers_server::KeyPeersServer, relays_server::RelaysServer, store_peers_server::StorePeersServer,
 };
@@ -106,7 +110,7 @@ async fn open_growing(
 /// stay unchanged, because the other members know them. Only a member without others follows its machine, or
 /// `--advertise`, to a new address.
 fn seat(dir: &Path, mut record: MemberRecord, config: &Config, identity: &Identity) -> Seat {
-    let own_ip = config.secure.map_or_else(ip::any_address, |secure| secure.address.ip());
+    let own_ip = config.secure.map_or(IpAddr::from([0, 0, 0, 0]), |secure| secure.address.ip());
     let port = host_and_port(&record.url).map_or(DEFAULT_PEER_PORT, |(_, port)| port);
     let listen = config.member.listen.unwrap_or(SocketAddr::new(own_ip, port));
     let api = if identity.secure.is_empty() { &identity.address } else { &identity.secure };

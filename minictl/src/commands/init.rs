@@ -62,6 +62,7 @@ pub async fn run(options: &InitArgs) -> Result<(), CliError> {
     let mut server_options = OptionsFile::read(Service::ApiServer)?;
     let login = StoreDir::of(&server_options).admin_login();
     let address_before = own_server(&login).ok().map(|client| client.servers());
+    address::open_ipv6_if_new(&mut server_options);
     if let Some(snapshot) = &options.restore {
         restore(snapshot, &mut server_options)?;
         // The journal of an earlier recovery does not describe this store. Most machines have none.
@@ -131,13 +132,12 @@ pub async fn start_server(server_options: &mut OptionsFile, machine: &MachineArg
     let login = StoreDir::of(server_options).admin_login();
     if let Some(name) = &machine.name {
         server_options.set("MINIPOD_NAME", name);
-        server_options.save()?;
     }
     address::save(machine.address)?;
     if let Some(address) = address::chosen(machine.address) {
         address::advertise(server_options, address);
-        server_options.save()?;
     }
+    server_options.save()?;
     Service::ApiServer.start()?;
     let connect = async || {
         let client = own_server(&login).map_err(|error| error.sentence())?;

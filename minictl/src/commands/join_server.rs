@@ -59,6 +59,7 @@ pub async fn join_as_server(
             "set that variable in /etc/minipod/apiserver.env, and join again",
         ));
     }
+    address::open_ipv6_if_new(&mut options);
     let dir = StoreDir::of(&options);
     let login = dir.admin_login();
     let own_authority = std::fs::read_to_string(login.with_file_name(AUTHORITY_CERTIFICATE));

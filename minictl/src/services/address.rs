@@ -9,12 +9,15 @@ use minipod_fs::replace::{Fsync, ReadableBy, replace};
 use minipod_identity::connect::{OWN_ADDRESS_FILE, own_address};
 
 use super::options::{DIR, OptionsFile};
+use super::store_dir::StoreDir;
 use crate::console::print_note;
 use crate::error::CliError;
 use crate::members::SECURE_PORT;
 
 /// The API server's variable with its `HOST:PORT` for others.
 pub const ADVERTISE: &str = "MINIPOD_ADVERTISE";
+/// The API server's variable that opens its ports for IPv6.
+const IPV6: &str = "MINIPOD_IPV6";
 /// The first byte of 240.0.0.0/4, which no network routes.
 const RESERVED: u8 = 240;
 
@@ -52,8 +55,19 @@ pub fn save(given: Option<IpAddr>) -> Result<(), CliError> {
         .map_err(CliError::file("write", path))
 }
 
+/// Lets a new API server listen at IPv6 too, unless its options say otherwise. An older one stays as it is, because its
+/// firewall may cover only IPv4.
+pub fn open_ipv6_if_new(options: &mut OptionsFile) {
+    if StoreDir::of(options).is_unused() && options.get(IPV6).is_none() {
+        options.set(IPV6, "true");
+    }
+}
+
 /// Makes the API server with these options name the address to others.
 pub fn advertise(options: &mut OptionsFile, address: IpAddr) {
+    if address.is_ipv6() {
+        options.set(IPV6, "true");
+    }
     let before = options.get(ADVERTISE);
     match advertised(before.as_deref(), address) {
         Some(now) => options.set(ADVERTISE, &now.to_string()),
