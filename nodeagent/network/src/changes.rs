@@ -1,5 +1,5 @@
-//! Waits for changes of the machine's links, addresses and routes. The kernel reports them on a netlink socket
-//! (rtnetlink(7)).
+//! Waits for changes of the machine's links, addresses, routes and routing rules. The kernel reports them on a netlink
+//! socket (rtnetlink(7)).
 
 use std::io;
 use std::os::fd::{AsRawFd, OwnedFd};
@@ -16,8 +16,8 @@ use super::links::{ROUTE_PROTOCOL, moving_address};
 use super::netlink::messages;
 use super::network::is_veth_name;
 
-/// The multicast groups RTMGRP_LINK, RTMGRP_IPV4_IFADDR and RTMGRP_IPV4_ROUTE.
-const GROUPS: u32 = 0x1 | 0x10 | 0x40;
+/// The multicast groups RTMGRP_LINK, RTMGRP_IPV4_IFADDR, RTMGRP_IPV4_ROUTE and RTMGRP_IPV4_RULE.
+const GROUPS: u32 = 0x1 | 0x10 | 0x40 | 0x80;
 /// Size of the receive buffer. The kernel's datagrams are smaller.
 const DATAGRAM_BYTES: usize = 64 << 10;
 
@@ -94,7 +94,7 @@ fn concerns_routes(message: &RouteNetlinkMessage) -> bool {
         RouteNetlinkMessage::NewLink(link) | RouteNetlinkMessage::DelLink(link) => !is_bridge_port(link),
         RouteNetlinkMessage::NewAddress(address) => moving_address(address).is_none(),
         RouteNetlinkMessage::NewRoute(route) => !is_ours(route),
-        RouteNetlinkMessage::DelRoute(_) | RouteNetlinkMessage::DelAddress(_) => true,
+        RouteNetlinkMessage::DelRoute(_) | RouteNetlinkMessage::DelAddress(_) | RouteNetlinkMessage::DelRule(_) => true,
         _ => false,
     }
 }

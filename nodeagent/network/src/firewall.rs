@@ -7,8 +7,10 @@ use std::path::Path;
 
 use netlink_packet_core::NLM_F_ACK;
 
+use super::encryption::packet_rules::EncryptionRules;
 use super::machine_rules::{self, SERVICE_MARK};
 use super::nfnetlink::{self, NFNL_SUBSYS_NFTABLES};
+use super::nodes::NodeRules;
 use super::ports::PortForward;
 use super::programs::{find_program, run};
 use super::{Cidr, NetConfig, sysctls};
@@ -56,8 +58,7 @@ pub(super) struct RuleInputs {
     pub(super) cluster: Option<Cidr>,
     /// The ports of the node that are forwarded to pods.
     pub(super) forwards: Vec<PortForward>,
-    /// The nodes that may send through the tunnel, the VXLAN device that carries packets of pods between nodes.
-    pub(super) peers: Vec<Ipv4Addr>,
+    pub(super) nodes: NodeRules,
     /// Where the node forwards the API calls of pods.
     pub(super) api: Option<ApiForward>,
 }
@@ -66,12 +67,18 @@ pub(super) struct RuleInputs {
 ///
 /// # Errors
 /// The first thing that the machine lacks. The other steps are still done.
-pub(super) fn prepare_machine(config: &NetConfig) -> io::Result<()> {
+pub(super) fn prepare_machine(config: &NetConfig, has_encryption: bool) -> io::Result<()> {
     if let Err(error) = sysctls::tune_conntrack() {
         tracing::warn!(%error, "connections through Services may break under load");
     }
     let forwarding = sysctls::enable_forwarding();
-    let accepted = machine_rules::add(&config.bridge, DNS_PORT);
+    let mut rules = machine_rules::for_pods(&config.bridge, DNS_PORT);
+    if has_encryption {
+        for ((_, rules), (_, more)) in rules.iter_mut().zip(machine_rules::for_encryption()) {
+            rules.extend(more);
+        }
+    }
+    let accepted = machine_rules::add(rules);
     let usable = check_nft(run_nft(&["--version"], ""), try_sample);
     usable.and(forwarding).and(accepted)
 }
@@ -148,7 +155,7 @@ pub(super) fn disable(bridge: &str) {
     let name = table_name(bridge);
     let tables = ["", SERVICES, POLICIES, SLEEP].map(|end| delete_table(&format!("{name}{end}")));
     let removed = nft(&(tables.concat() + &delete_ipv6_table(&name, Path::new(IPV6).exists())));
-    if let Err(error) = removed.and(machine_rules::remove(bridge, DNS_PORT)) {
+    if let Err(error) = removed.and(machine_rules::remove(machine_rules::for_pods(bridge, DNS_PORT))) {
         tracing::debug!(%error, "packet rules are not removed");
     }
 }
@@ -188,7 +195,7 @@ fn delete_ipv6_table(table: &str, has_ipv6: bool) -> String {
 /// Chain `tunnel`: accepts packets to the tunnel's port only from nodes. Any other sender could send packets into the
 /// pod network under a false address.
 fn rules(config: &NetConfig, wanted: &RuleInputs, has_ipv6: bool) -> String {
-    let RuleInputs { cluster, forwards, peers, api } = wanted;
+    let RuleInputs { cluster, forwards, nodes, api } = wanted;
     let api = api.map(|api| api_chains(api, &config.bridge)).unwrap_or_default();
     let (bridge, pods, table) = (&config.bridge, config.pod_cidr, table_name(&config.bridge));
     let beyond = cluster.map_or_else(String::new, |cidr| format!("ip daddr != {cidr} "));
@@ -232,12 +239,14 @@ fn rules(config: &NetConfig, wanted: &RuleInputs, has_ipv6: bool) -> String {
         )
     };
     let (mut tunnel, mut ipv6) = (String::new(), delete_ipv6_table(&table, has_ipv6));
-    if let Some(peers) = set_of(peers) {
+    if let Some(peers) = set_of(&nodes.tunnel_peers) {
         tunnel = guard(&format!("ip saddr != {peers} "));
         if has_ipv6 {
             ipv6 = format!("table ip6 {table}\nflush table ip6 {table}\ntable ip6 {table} {{\n{}}}\n", guard(""));
         }
     }
+    let encryption = nodes.encryption.as_ref().map(|rules| rules.commands(&table)).unwrap_or_default();
+    let into_device = nodes.encryption.as_ref().map(EncryptionRules::source_rules).unwrap_or_default();
     let unused = ["prerouting", "output", "ports"].into_iter().filter(|_| forwards.is_empty());
     let removals: String =
         unused.map(|it| format!("add chain ip {table} {it}\ndelete chain ip {table} {it}\n")).collect();
@@ -275,10 +284,10 @@ flush table ip {table}
     }}
 {api}{forwarding}{tunnel}    chain postrouting {{
         type nat hook postrouting priority srcnat; policy accept;
-{back}        ip saddr {pods} oifname != "{bridge}" {beyond}ip daddr != 224.0.0.0/4 masquerade
+{into_device}{back}        ip saddr {pods} oifname != "{bridge}" {beyond}ip daddr != 224.0.0.0/4 masquerade
     }}
 }}
-{ipv6}"#
+{encryption}{ipv6}"#
     )
 }
 
@@ -339,6 +348,10 @@ mod tests {
     use crate::ports::Protocol;
     use crate::ports::tests::forward;
 
+    fn with_peers(tunnel_peers: Vec<Ipv4Addr>) -> RuleInputs {
+        RuleInputs { nodes: NodeRules { tunnel_peers, encryption: None }, ..RuleInputs::default() }
+    }
+
     fn config(bridge: &str) -> NetConfig {
         NetConfig::of_test(bridge, Path::new("/nowhere"), "10.244.1.0/24")
     }
@@ -379,7 +392,7 @@ mod tests {
     #[test]
     fn only_nodes_send_into_the_tunnel() {
         let peers = vec![Ipv4Addr::new(10, 0, 0, 7), Ipv4Addr::new(10, 0, 1, 7)];
-        let text = rules(&config("mp0"), &RuleInputs { peers, ..RuleInputs::default() }, true);
+        let text = rules(&config("mp0"), &with_peers(peers), true);
         assert!(text.contains("udp dport 7659 ip saddr != { 10.0.0.7, 10.0.1.7 } drop"), "{text}");
         assert!(
             text.contains("table ip6 minipod_mp0 {\n    chain tunnel") && text.contains("udp dport 7659 drop"),
@@ -391,7 +404,7 @@ mod tests {
     #[test]
     fn a_repair_restores_the_rules_and_removes_no_hook() {
         crate::tests::on_a_node(|_| {
-            let wanted = RuleInputs { peers: vec![Ipv4Addr::new(10, 0, 0, 7)], ..RuleInputs::default() };
+            let wanted = with_peers(vec![Ipv4Addr::new(10, 0, 0, 7)]);
             let repaired = |damage: &str| {
                 nft(damage).expect(damage);
                 apply(&config("mp0"), &wanted).expect("the rules");

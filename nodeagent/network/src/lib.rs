@@ -4,6 +4,7 @@
 //! # Entry points
 //!
 //! - [`Network`] sets up the node's side and connects pods to it.
+//! - [`encryption`] has the keys and stages with which [`Network`] encrypts the packets between nodes.
 //! - [`ServiceRules`] makes the packet rules for Services.
 //! - [`PolicyRules`] makes those for NetworkPolicies, from [`KnownPolicies`].
 //! - [`sleep`] sees the use of pods, and holds packets while a workload wakes.
@@ -16,8 +17,8 @@
 //! # Tasks
 //!
 //! Each [`Network`] has one thread, `veth-reaper`. It removes the veth pairs of ended pods that the kernel has not
-//! removed. Everything else runs only when the agent calls it. That includes the regular repairs and the probes of
-//! other nodes.
+//! removed. On a node with WireGuard, a second thread keeps the encrypted paths. Everything else runs only when the
+//! agent calls it. That includes the regular repairs and the probes of plain paths.
 //!
 //! # Namespaces
 //!
@@ -29,6 +30,7 @@ mod changes;
 mod cidr;
 mod conntrack;
 mod echo;
+pub mod encryption;
 mod error;
 pub mod files;
 mod firewall;
@@ -41,11 +43,15 @@ mod netlink;
 mod netns;
 mod network;
 mod nfnetlink;
+mod nodes;
+mod path_mtu;
+mod plain_mtu;
 mod policies;
 mod ports;
 mod programs;
 mod reachability;
 mod requests;
+mod route_table;
 mod routes;
 mod services;
 pub mod sleep;
@@ -58,6 +64,7 @@ pub use firewall::{ApiForward, DNS_PORT, NAMESERVER};
 pub use inspect::Attachment;
 pub use netns::Netns;
 pub use network::{NetConfig, Network, PodNetwork, ProbeOutcome, is_veth_name, remove_from_machine, veth_names};
+pub use nodes::OtherNode;
 pub use policies::{Isolation, KnownPolicies, PolicyPlan, PolicyRules};
 pub use ports::{PortMapping, Protocol};
 pub use reachability::Reachability;

@@ -12,8 +12,7 @@ use netlink_packet_route::link::{
     InfoVeth, InfoVxlan, LinkAttribute, LinkFlags, LinkInfo, LinkMessage,
 };
 use netlink_packet_route::route::{
-    RouteAddress, RouteAttribute, RouteHeader, RouteIpTunnel, RouteLwEnCapType, RouteLwTunnelEncap, RouteMessage,
-    RouteProtocol, RouteScope, RouteType,
+    RouteAddress, RouteAttribute, RouteHeader, RouteMessage, RouteProtocol, RouteScope, RouteType,
 };
 use netlink_packet_route::{AddressFamily, RouteNetlinkMessage};
 
@@ -22,8 +21,6 @@ use crate::netns::Netns;
 
 /// Marks the agent's routes in the node's routing table.
 pub(super) const ROUTE_PROTOCOL: RouteProtocol = RouteProtocol::Other(109);
-/// The VXLAN network identifier of the agent's packets (the ASCII codes of "mp").
-const TUNNEL_ID: u64 = 0x6d70;
 
 /// The settings of a new veth pair.
 pub(super) struct VethPair<'a> {
@@ -195,29 +192,6 @@ pub(super) fn route(destination: Option<Cidr>, via: Ipv4Addr, protocol: RoutePro
     message
 }
 
-/// A route through the tunnel. `to` and `from` are the nodes' addresses in the outer packet. `source` is this node's
-/// address in the pod network: the node's own packets get it as their sender, so that the answers come back through the
-/// tunnel.
-pub(super) fn tunnel_route(
-    destination: Cidr,
-    (to, from): (Ipv4Addr, Option<Ipv4Addr>),
-    tunnel: u32,
-    source: Ipv4Addr,
-) -> RouteMessage {
-    let mut options = vec![RouteIpTunnel::Id(TUNNEL_ID), RouteIpTunnel::Destination(to)];
-    options.extend(from.map(RouteIpTunnel::Source));
-    let mut message = agent_route(destination);
-    message.header.kind = RouteType::Unicast;
-    message.header.scope = RouteScope::Link;
-    message.attributes.extend([
-        RouteAttribute::Oif(tunnel),
-        RouteAttribute::PrefSource(RouteAddress::Inet(source)),
-        RouteAttribute::EncapType(RouteLwEnCapType::Ip),
-        RouteAttribute::Encap(options.into_iter().map(RouteLwTunnelEncap::Ip).collect()),
-    ]);
-    message
-}
-
 /// One of the agent's routes, described only by its destination. That is enough to remove it.
 pub(super) fn agent_route(destination: Cidr) -> RouteMessage {
     let mut message = route_to(Some(destination));
@@ -228,58 +202,21 @@ pub(super) fn agent_route(destination: Cidr) -> RouteMessage {
 }
 
 /// Asks how the kernel would send a packet to `ip`.
-pub(super) fn look_up_route(ip: Ipv4Addr) -> RouteNetlinkMessage {
-    RouteNetlinkMessage::GetRoute(route_to(Some(Cidr::around(ip, 32))))
+pub(super) fn look_up_route(ip: impl Into<IpAddr>) -> RouteNetlinkMessage {
+    RouteNetlinkMessage::GetRoute(match ip.into() {
+        IpAddr::V4(ip) => route_to(Some(Cidr::around(ip, 32))),
+        IpAddr::V6(ip) => {
+            let mut message = RouteMessage::default();
+            (message.header.address_family, message.header.destination_prefix_length) = (AddressFamily::Inet6, 128);
+            message.attributes.push(RouteAttribute::Destination(RouteAddress::Inet6(ip)));
+            message
+        }
+    })
 }
 
 /// Asks for all IPv4 routes.
 pub(super) fn all_routes() -> RouteNetlinkMessage {
     RouteNetlinkMessage::GetRoute(route_to(None))
-}
-
-/// Reads the destination and the path of a route that the agent has made. `None` for all other routes.
-pub(super) fn parse_agent_route(answer: &RouteNetlinkMessage) -> Option<(Cidr, NodePath)> {
-    let RouteNetlinkMessage::NewRoute(message) = answer else { return None };
-    if message.header.protocol != ROUTE_PROTOCOL {
-        return None;
-    }
-    let (mut base, mut path) = (None, None);
-    for attribute in &message.attributes {
-        match attribute {
-            RouteAttribute::Destination(RouteAddress::Inet(ip)) => base = Some(*ip),
-            RouteAttribute::Gateway(RouteAddress::Inet(ip)) => path = Some(NodePath::Direct(*ip)),
-            RouteAttribute::Encap(options) => path = path.or(tunnel_path(options)),
-            _ => {}
-        }
-    }
-    Some((Cidr { base: base?, prefix: message.header.destination_prefix_length }, path?))
-}
-
-fn tunnel_path(options: &[RouteLwTunnelEncap]) -> Option<NodePath> {
-    let (mut to, mut from) = (None, None);
-    for attribute in options {
-        match attribute {
-            RouteLwTunnelEncap::Ip(RouteIpTunnel::Destination(ip)) => to = Some(*ip),
-            // The kernel reports 0.0.0.0 if no address is set.
-            RouteLwTunnelEncap::Ip(RouteIpTunnel::Source(ip)) => from = Some(*ip).filter(|ip| !ip.is_unspecified()),
-            _ => {}
-        }
-    }
-    to.map(|to| NodePath::Tunnel { to, from })
-}
-
-/// The path of packets to the pods of another node.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
-pub(super) enum NodePath {
-    /// Directly to the node at this address, which is on the same link and is the gateway of its pods.
-    Direct(Ipv4Addr),
-    /// Through the tunnel.
-    Tunnel {
-        /// The other node's address.
-        to: Ipv4Addr,
-        /// This node's address, as the sender; `None`: the kernel chooses it.
-        from: Option<Ipv4Addr>,
-    },
 }
 
 /// The next hop on the way to an address.

@@ -6,14 +6,25 @@
 
 use std::io;
 
+use crate::encryption::keeper::HELLO_PORT;
 use crate::programs::{find_program, run};
 
 /// The bit of the packet mark with which the table of Services marks the first packet of a connection to a backend. The
 /// agent copies it to the connection's mark, which all later packets of both directions have too.
 pub(super) const SERVICE_MARK: u32 = 0x4000;
 
-/// The agent's rules for the chains of the machine, each as `iptables -S` prints it after the chain's name.
-fn rules(bridge: &str, dns_port: u16) -> [(&'static str, Vec<String>); 2] {
+/// Rules for the chains of the machine, each as `iptables -S` prints it after the chain's name.
+pub(super) type MachineRules = [(&'static str, Vec<String>); 2];
+
+/// The rules for the WireGuard device. A relay passes packets on, and the nodes probe their paths.
+pub(super) fn for_encryption() -> MachineRules {
+    let hellos = format!("-i mpw+ -p udp -m udp --dport {HELLO_PORT} -j ACCEPT");
+    let echoes = "-i mpw+ -p icmp -j ACCEPT".to_owned();
+    [("FORWARD", vec!["-i mpw+ -o mpw+ -j ACCEPT".to_owned()]), ("INPUT", vec![hellos, echoes])]
+}
+
+/// The rules for pods and Services.
+pub(super) fn for_pods(bridge: &str, dns_port: u16) -> MachineRules {
     let forward = vec![
         format!("-i {bridge} -j ACCEPT"),
         format!("-o {bridge} -j ACCEPT"),
@@ -28,9 +39,9 @@ fn rules(bridge: &str, dns_port: u16) -> [(&'static str, Vec<String>); 2] {
 ///
 /// # Errors
 /// When such a chain does not take a rule. A chain that iptables cannot read is no error: nft's own syntax has made it.
-pub(super) fn add(bridge: &str, dns_port: u16) -> io::Result<()> {
+pub(super) fn add(rules: MachineRules) -> io::Result<()> {
     let Some(iptables) = Iptables::find() else { return Ok(()) };
-    for (name, rules) in rules(bridge, dns_port) {
+    for (name, rules) in rules {
         match iptables.chain(name) {
             Ok(chain) if chain.drops_by_default() => {
                 for rule in rules.iter().filter(|rule| !chain.has(rule)) {
@@ -45,9 +56,9 @@ pub(super) fn add(bridge: &str, dns_port: u16) -> io::Result<()> {
 }
 
 /// Removes the rules that [`add`] has made.
-pub(super) fn remove(bridge: &str, dns_port: u16) -> io::Result<()> {
+pub(super) fn remove(rules: MachineRules) -> io::Result<()> {
     let Some(iptables) = Iptables::find() else { return Ok(()) };
-    for (name, rules) in rules(bridge, dns_port) {
+    for (name, rules) in rules {
         let chain = iptables.chain(name)?;
         for rule in rules.iter().filter(|rule| chain.has(rule)) {
             iptables.run(&format!("-D {name} {rule}"))?;
@@ -101,7 +112,7 @@ mod tests {
         assert!(!chain("-P FORWARD ACCEPT\n").drops_by_default());
         let closed = chain("-P FORWARD DROP\n-A FORWARD -j DOCKER-USER\n-A FORWARD -i mp0 -j ACCEPT\n");
         assert!(closed.drops_by_default());
-        let present = |bridge| rules(bridge, 7653)[0].1.iter().map(|rule| closed.has(rule)).collect::<Vec<_>>();
+        let present = |bridge| for_pods(bridge, 7653)[0].1.iter().map(|rule| closed.has(rule)).collect::<Vec<_>>();
         assert_eq!(present("mp0"), [true, false, false]);
         assert_eq!(present("mp"), [false, false, false], "another bridge");
     }

@@ -1,4 +1,7 @@
-//! Makes the bridge, connects pods to it, and keeps the routes and packet rules of the pod network.
+//! Makes the bridge, connects pods to it, and keeps the packet rules of the pod network. `network/others.rs` has the
+//! methods that concern the other nodes.
+
+mod others;
 
 use std::collections::{BTreeMap, BTreeSet, HashSet};
 use std::io;
@@ -14,24 +17,29 @@ use netlink_packet_route::address::AddressAttribute;
 use netlink_packet_route::route::RouteProtocol;
 use nix::errno::Errno;
 use sha2::{Digest as _, Sha256};
+use tokio::sync::Notify;
 
 use super::cidr::mac_of;
+use super::encryption::{self, Stage};
 use super::ipam::{Ipam, check_uid};
 use super::links::{self, Link, VethPair};
 use super::netlink::Netlink;
+use super::nodes::{NodeRules, OtherNodes};
 use super::policies::frames;
 use super::ports::{PortForward, PortForwards, PortMapping};
-use super::reachability::{ProbedNodes, Reachability};
 use super::requests::{
     all_links, creation_error, delete_link, delete_link_named, find_link, ignore_errno, is_errno, netlink_error,
 };
-use super::routes::{self, NodeRoute, Tunnel};
-use super::{ApiForward, Attachment, Cidr, NetError, Netns, conntrack, echo, firewall, inspect};
+use super::route_table::{self, RouteKey};
+use super::routes::{self, Tunnel};
+use super::{ApiForward, Attachment, Cidr, NetError, Netns, conntrack, firewall, inspect};
 
 /// The name of the interface inside every pod.
 const POD_IFNAME: &str = "eth0";
 /// Interface index of `lo`, the same in every network namespace.
 const LOOPBACK: u32 = 1;
+/// The kernel's MTU for a new veth, in bytes.
+const DEFAULT_POD_MTU: u32 = 1500;
 /// The prefix of the alias of each of the agent's veths. The pod's uid follows the prefix.
 const ALIAS: &str = "minipod:";
 /// Number of names that are tried for a pod's veth. Each name has a hash of 48 bits, so the first name is almost always
@@ -62,6 +70,26 @@ pub struct NetConfig {
     pub mtu: Option<u32>,
     /// Where the node forwards the API calls of pods, if that is known.
     pub api: Option<ApiForward>,
+    /// This node's UDP port for WireGuard.
+    pub wireguard_port: u16,
+    /// The MTU of the network between the nodes in bytes, if it is less than that of the machine's links.
+    pub path_mtu: Option<u32>,
+    /// The cluster's stage of encryption. `None`: the saved stage stays.
+    pub stage: Option<Stage>,
+    /// Notified when an encrypted path has changed. The agent then calls [`Network::restore_routes`].
+    pub paths_changed: Arc<Notify>,
+}
+
+impl NetConfig {
+    /// The largest packet of a pod, in bytes.
+    pub(crate) fn pod_mtu(&self) -> u32 {
+        self.mtu.unwrap_or(DEFAULT_POD_MTU)
+    }
+
+    /// The largest packet that this node sends to another one on a link with this MTU, in bytes.
+    pub(crate) fn limit_mtu(&self, link_mtu: u32) -> u32 {
+        self.path_mtu.map_or(link_mtu, |path_mtu| path_mtu.min(link_mtu))
+    }
 }
 
 #[cfg(test)]
@@ -78,6 +106,10 @@ impl NetConfig {
             data_dir: data_dir.to_owned(),
             mtu: None,
             api: None,
+            wireguard_port: minipod_proto::encryption::DEFAULT_PORT,
+            path_mtu: None,
+            stage: None,
+            paths_changed: Arc::default(),
         }
     }
 }
@@ -94,15 +126,15 @@ pub struct PodNetwork {
 /// The result of a probe of the other nodes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct ProbeOutcome {
-    /// Whether the set of nodes that need the tunnel has changed. [`Network::restore_routes`] changes the routes
-    /// accordingly.
+    /// Whether the set of nodes that need the tunnel, or the MTU of a path, has changed. [`Network::restore_routes`]
+    /// changes the routes accordingly.
     pub has_new_paths: bool,
     /// Whether the path to some nodes is still undecided. If so, the next probe should come soon.
     pub is_undecided: bool,
 }
 
 /// The pod network of this node. Its methods may be called from any thread and are idempotent. They block: most of them
-/// for a few milliseconds, longer if they run `nft` or `iptables`, and [`Network::probe_nodes`] for up to two seconds.
+/// for a few milliseconds, longer if they run `nft` or `iptables`, and [`Network::probe_nodes`] for up to three seconds.
 #[derive(Debug)]
 pub struct Network {
     shared: Arc<Shared>,
@@ -113,13 +145,15 @@ pub struct Network {
 struct Shared {
     config: NetConfig,
     bridge_index: u32,
+    /// `None` after [`Network::close`]. A thread that needs both locks takes this one first.
+    others: Mutex<Option<OtherNodes>>,
     state: Mutex<State>,
     /// Notified when `State::detached` or `State::closed` changes.
     changed: Condvar,
 }
 
-/// One lock guards everything. Several locks would not help much, because the kernel has a single lock for its links
-/// too.
+/// One lock guards all that pods need. Several locks would not help much, because the kernel has a single lock for its
+/// links too.
 #[derive(Debug)]
 struct State {
     netlink: Netlink,
@@ -127,17 +161,9 @@ struct State {
     ports: PortForwards,
     cluster: Option<Cidr>,
     api: Option<ApiForward>,
-    node_ip: Option<IpAddr>,
-    /// The other nodes, from the last [`Network::set_routes`]; `None` until the first call after this agent started.
-    /// Until that call, the existing routes stay.
-    nodes: Option<Vec<NodeRoute>>,
-    /// The nodes that the packet rules let send into the tunnel.
-    peers: Vec<Ipv4Addr>,
-    /// The results of the probes of other nodes.
-    probed_nodes: ProbedNodes,
-    /// The nodes that were reached through the tunnel when this agent started. Packets to them keep going through the
-    /// tunnel, so that open connections of pods do not break.
-    tunnelled_before: BTreeSet<Ipv4Addr>,
+    node_rules: NodeRules,
+    /// The range of the cluster IPs, from the last [`Network::set_service_cidr`].
+    service_cidr: Option<Cidr>,
     /// Detached pods whose veth may still exist, by uid, each with the time of its detach.
     detached: BTreeMap<String, Instant>,
     /// The result of the last attempt to set up forwarding and the packet rules.
@@ -147,7 +173,8 @@ struct State {
 
 impl Network {
     /// Makes the bridge with its address, turns on forwarding and masquerade, and reads the records of addresses and
-    /// ports. If forwarding or masquerade cannot be turned on, [`Network::rules_outcome`] says why.
+    /// ports. If forwarding or masquerade cannot be turned on, [`Network::rules_outcome`] says why. A node that has
+    /// encrypted before does so again, with the nodes that it knew then.
     ///
     /// # Errors
     /// When the bridge cannot be made or the records cannot be read.
@@ -157,29 +184,28 @@ impl Network {
         let bridge_index = ensure_bridge(&mut netlink, &config)?;
         let ipam = Ipam::open(&config.data_dir, config.pod_cidr)?;
         let ports = PortForwards::open(&config.data_dir)?;
-        // Removes a tunnel device with another port, because the packet rules will guard only the configured port.
-        routes::find_tunnel(&mut netlink, &config)?;
-        let peers = routes::peers(&mut netlink, &config)?;
-        let tunnelled_before = routes::tunnelled(&mut netlink)?;
-        let mut state = State {
+        let others = Mutex::new(Some(OtherNodes::open(&config)?));
+        let state = Mutex::new(State {
             netlink,
             ipam,
             ports,
             cluster: config.cluster_cidr,
             api: config.api,
-            node_ip: config.node_ip,
-            nodes: None,
-            peers,
-            probed_nodes: ProbedNodes::default(),
-            tunnelled_before,
+            node_rules: NodeRules::default(),
+            service_cidr: None,
             detached: BTreeMap::new(),
             rules_outcome: Ok(()),
             closed: false,
+        });
+        let shared = Arc::new(Shared { config, bridge_index, others, state, changed: Condvar::new() });
+        let applied = match shared.update_others(|_| {}) {
+            // The next update reports the unreachable nodes.
+            Ok(()) | Err(NetError::Unreachable { .. }) => Ok(()),
+            Err(NetError::Rules(error)) => Err(error),
+            Err(error) => return Err(error),
         };
-        let applied = firewall::apply(&config, &state.rules());
-        state.rules_outcome = firewall::prepare_machine(&config).and(applied).map_err(|error| error.to_string());
-        let state = Mutex::new(state);
-        let shared = Arc::new(Shared { config, bridge_index, state, changed: Condvar::new() });
+        let outcome = shared.prepare_machine().and(applied).map_err(|error| error.to_string());
+        shared.lock().rules_outcome = outcome;
         shared.group_veths()?;
         let reaper = thread::Builder::new().name("veth-reaper".to_owned()).spawn({
             let shared = Arc::clone(&shared);
@@ -238,9 +264,12 @@ impl Network {
         (self.shared.config.pod_cidr, self.shared.lock().cluster)
     }
 
-    /// The UDP port of the tunnel, and the ports of the node that are forwarded to pods.
-    pub(super) fn own_ports(&self) -> (u16, Vec<PortForward>) {
-        (self.shared.config.tunnel_port, self.shared.lock().ports.all())
+    /// The UDP ports of the tunnel and of WireGuard, and the ports of the node that are forwarded to pods. In a plain
+    /// cluster, a Service may have WireGuard's port.
+    pub(super) fn own_ports(&self) -> (Vec<u16>, Vec<PortForward>) {
+        let (config, state) = (&self.shared.config, self.shared.lock());
+        let wireguard_port = state.node_rules.encryption.as_ref().map(|_| config.wireguard_port);
+        (wireguard_port.into_iter().chain([config.tunnel_port]).collect(), state.ports.all())
     }
 
     /// Whether a pod has this TCP port of the node as its `hostPort`, at an address that other machines reach.
@@ -369,65 +398,6 @@ impl Network {
         firewall::apply(&self.shared.config, &state.rules()).map_err(NetError::Rules)
     }
 
-    /// Sets the address that other nodes use for this node. It takes effect when the agent makes the routes the next
-    /// time.
-    pub fn set_node_ip(&self, node_ip: Option<IpAddr>) {
-        self.shared.lock().node_ip = node_ip;
-    }
-
-    /// Makes exactly these routes to the pods of other nodes. If one route fails, the others are still made.
-    ///
-    /// # Errors
-    /// [`NetError::Unreachable`] when the pods of some nodes cannot be reached; it names these nodes. Otherwise an
-    /// error of netlink or nft.
-    pub fn set_routes(&self, nodes: &[NodeRoute]) -> Result<(), NetError> {
-        let mut state = self.shared.lock();
-        state.nodes = Some(nodes.to_vec());
-        let State { probed_nodes, tunnelled_before, .. } = &mut *state;
-        probed_nodes.set_nodes(nodes, tunnelled_before);
-        self.shared.update_routes(&mut state, false)
-    }
-
-    /// Recreates missing routes. The kernel removes routes together with their link.
-    ///
-    /// # Errors
-    /// As [`Network::set_routes`].
-    pub fn restore_routes(&self) -> Result<(), NetError> {
-        self.shared.update_routes(&mut self.shared.lock(), false)
-    }
-
-    /// Probes other nodes with echo requests over the pod network. Blocks for two seconds at most.
-    ///
-    /// # Errors
-    /// When the agent may not send echo requests.
-    pub fn probe_nodes(&self) -> Result<ProbeOutcome, NetError> {
-        let Shared { config, .. } = &*self.shared;
-        let nodes = self.shared.lock().probed_nodes.next_to_probe();
-        // Runs without the lock, because it may take two seconds.
-        let answers = echo::probe(config.pod_cidr.gateway(), &nodes).map_err(NetError::Probe)?;
-        let probed_nodes = &mut self.shared.lock().probed_nodes;
-        let has_new_paths = probed_nodes.record(&answers, config.tunnel);
-        if has_new_paths {
-            let tunnel = probed_nodes.tunnelled();
-            tracing::info!(
-                ?tunnel,
-                "the network does not carry packets of pods to every node: these nodes get them through the tunnel"
-            );
-        }
-        Ok(ProbeOutcome { has_new_paths, is_undecided: probed_nodes.is_undecided() })
-    }
-
-    /// Whether the pods of other nodes can be reached, according to the probes so far.
-    #[must_use]
-    pub fn reachability(&self) -> Reachability {
-        let state = self.shared.lock();
-        if state.nodes.is_none() {
-            Reachability::Unknown
-        } else {
-            state.probed_nodes.reachability(self.shared.config.tunnel)
-        }
-    }
-
     /// Whether [`Network::open`] or the last [`Network::repair`] has set up forwarding and the packet rules.
     ///
     /// # Errors
@@ -439,14 +409,14 @@ impl Network {
     /// Restores forwarding, packet rules and routes, which other programs may have changed.
     ///
     /// # Errors
-    /// As [`Network::set_routes`].
+    /// As [`Network::set_nodes`].
     pub fn repair(&self) -> Result<(), NetError> {
         // The next two calls run without the lock, because iptables waits while another program changes the rules.
-        let prepared = firewall::prepare_machine(&self.shared.config);
+        let prepared = self.shared.prepare_machine();
         let were_gone =
             firewall::table_exists(&firewall::table_name(&self.shared.config.bridge)).is_ok_and(|there| !there);
+        let repaired = self.shared.update_others(OtherNodes::distrust_rules);
         let mut state = self.shared.lock();
-        let repaired = self.shared.update_routes(&mut state, true);
         state.rules_outcome = match (&prepared, &repaired) {
             (Err(error), _) | (_, Err(NetError::Rules(error))) => Err(error.to_string()),
             _ => Ok(()),
@@ -462,8 +432,8 @@ impl Network {
     }
 }
 
-/// Removes the packet rules, the routes, the tunnel and the bridge of an agent that does not run. The links of its pods
-/// go away with the pods' namespaces.
+/// Removes the packet rules, the routes, the tunnel, the WireGuard device and the bridge of an agent that does not run.
+/// The links of its pods go away with the pods' namespaces.
 ///
 /// # Errors
 /// An error of netlink.
@@ -472,7 +442,8 @@ pub fn remove_from_machine(bridge: &str) -> Result<(), NetError> {
     firewall::disable(bridge);
     frames::remove(bridge);
     let netlink = &mut Netlink::open().map_err(|error| netlink_error("open", "netlink", error))?;
-    routes::remove_all(netlink)?;
+    route_table::remove(netlink, RouteKey::is_of_pods)?;
+    encryption::setup::remove_from_kernel(netlink, bridge)?;
     delete_link_named(netlink, &routes::tunnel_name(bridge))?;
     delete_link_named(netlink, bridge)
 }
@@ -493,7 +464,7 @@ impl State {
         firewall::RuleInputs {
             cluster: self.cluster,
             forwards: self.ports.all(),
-            peers: self.peers.clone(),
+            nodes: self.node_rules.clone(),
             api: self.api,
         }
     }
@@ -523,22 +494,9 @@ impl Shared {
         Ok(())
     }
 
-    /// Makes the routes to the other nodes. The packet rules come first, so that there is no moment in which hosts
-    /// other than nodes can send into the tunnel.
-    fn update_routes(&self, state: &mut State, rules_may_be_gone: bool) -> Result<(), NetError> {
-        let plan = match &state.nodes {
-            Some(nodes) => {
-                let known = (state.node_ip, state.probed_nodes.tunnelled());
-                Some(routes::plan(&mut state.netlink, &self.config, known, nodes)?)
-            }
-            None => None,
-        };
-        let peers = plan.as_ref().map_or_else(|| state.peers.clone(), routes::Plan::peers);
-        if peers != state.peers || rules_may_be_gone {
-            state.peers = peers;
-            firewall::apply(&self.config, &state.rules()).map_err(NetError::Rules)?;
-        }
-        plan.map_or(Ok(()), |plan| routes::apply(&mut state.netlink, &self.config, plan))
+    fn prepare_machine(&self) -> io::Result<()> {
+        let has_encryption = self.lock().node_rules.encryption.is_some();
+        firewall::prepare_machine(&self.config, has_encryption)
     }
 
     /// Connects the pod to the bridge with a veth pair. Returns the name of the node's end, and the interface index of

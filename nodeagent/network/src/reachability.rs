@@ -21,7 +21,7 @@ const MAX_FAILURES: u32 = 3;
 /// long enough for the other node to switch too.
 const TUNNEL_FACTOR: u32 = 3;
 /// Maximum number of nodes that the agent probes at the same time.
-const PROBES_AT_A_TIME: usize = 64;
+pub(super) const PROBES_AT_A_TIME: usize = 64;
 /// The agent probes more often while it does not know whether a node is reachable. After this many probes it returns to
 /// the normal interval, because the node may be down for long.
 const MAX_FREQUENT_PROBES: u32 = 20;
@@ -141,6 +141,11 @@ impl ProbedNodes {
     /// Nodes whose packets go through the tunnel because the direct path does not carry them.
     pub(super) fn tunnelled(&self) -> BTreeSet<Ipv4Addr> {
         self.known.iter().filter(|(_, (_, state))| state.uses_tunnel).map(|(via, _)| *via).collect()
+    }
+
+    /// Whether the node at this address answers there, but not over the pod network.
+    pub(super) fn is_broken(&self, via: Ipv4Addr) -> bool {
+        self.known.get(&via).is_some_and(|(_, state)| state.is_reachable == Some(false))
     }
 
     /// Whether the path to a node is still undecided, so that the next probe should come soon.

@@ -1,7 +1,12 @@
 //! Netlink requests that several modules use. An error names the object of the request, such as a link.
 
 use std::io;
+use std::net::Ipv4Addr;
 
+use netlink_packet_core::{NLM_F_CREATE, NLM_F_REPLACE};
+use netlink_packet_route::RouteNetlinkMessage;
+use netlink_packet_route::address::AddressScope;
+use netlink_packet_route::link::LinkAttribute;
 use nix::errno::Errno;
 
 use super::NetError;
@@ -21,6 +26,46 @@ pub(super) fn find_link(netlink: &mut Netlink, name: &str) -> Result<Option<Link
         Err(error) if is_errno(&error, Errno::ENODEV) => Ok(None),
         Err(error) => Err(netlink_error("look up link", name, error)),
     }
+}
+
+/// The numbers of packets that have passed a link.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) struct PacketCounts {
+    pub(super) received: u64,
+    pub(super) sent: u64,
+}
+
+/// The counters of the link of this name, if there is one.
+pub(super) fn packet_counts(netlink: &mut Netlink, name: &str) -> Option<PacketCounts> {
+    let Ok(RouteNetlinkMessage::NewLink(link)) = netlink.get(links::link_named(name)) else { return None };
+    link.attributes.iter().find_map(|attribute| match attribute {
+        LinkAttribute::Stats64(counts) => Some(PacketCounts { received: counts.rx_packets, sent: counts.tx_packets }),
+        _ => None,
+    })
+}
+
+/// Gives a link exactly these IPv4 addresses, each without a subnet. A link that has them stays untouched. The kernel
+/// removes a link's routes with its last address.
+pub(super) fn set_single_addresses(
+    netlink: &mut Netlink,
+    name: &str,
+    index: u32,
+    mut wanted: Vec<(Ipv4Addr, AddressScope)>,
+) -> Result<(), NetError> {
+    let failed = |error| netlink_error("set the addresses of", name, error);
+    for answer in netlink.dump(links::all_addresses()).map_err(failed)? {
+        let ip = links::own_address(&answer).map(|(ip, _)| ip);
+        let RouteNetlinkMessage::NewAddress(address) = answer else { continue };
+        if address.header.index == index && wanted.extract_if(.., |(own, _)| Some(*own) == ip).count() == 0 {
+            netlink.call(RouteNetlinkMessage::DelAddress(address), 0).map_err(failed)?;
+        }
+    }
+    for (ip, scope) in wanted {
+        let mut address = links::address(index, ip, 32);
+        address.header.scope = scope;
+        netlink.call(RouteNetlinkMessage::NewAddress(address), NLM_F_CREATE | NLM_F_REPLACE).map_err(failed)?;
+    }
+    Ok(())
 }
 
 /// Removes a link. It is no error if the link is gone already.

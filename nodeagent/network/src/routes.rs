@@ -1,4 +1,4 @@
-//! Makes the routes to the pods of other nodes.
+//! Makes the plain routes to the pods of other nodes.
 //!
 //! A node on the same link (network segment) is the gateway of its own pods: packets go there unchanged. Packets to any
 //! other node go through the *tunnel*, a VXLAN device (RFC 7348) that wraps them in UDP.
@@ -14,16 +14,19 @@
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::net::{IpAddr, Ipv4Addr};
 
-use netlink_packet_core::{NLM_F_CREATE, NLM_F_EXCL, NLM_F_REPLACE};
-use netlink_packet_route::RouteNetlinkMessage;
+use minipod_component_base::report::chain;
+use netlink_packet_core::{NLM_F_CREATE, NLM_F_EXCL};
+use netlink_packet_route::address::AddressScope;
 use nix::errno::Errno;
 
-use super::links::{self, Hop, Link, NodePath};
+use super::links::{self, Hop, Link};
 use super::netlink::Netlink;
+use super::plain_mtu::PlainMtus;
 use super::requests::{
-    all_links, creation_error, delete_link, delete_link_named, find_link, ignore_errno, netlink_error,
+    all_links, creation_error, delete_link, delete_link_named, find_link, netlink_error, set_single_addresses,
 };
-use super::{Cidr, NetConfig, NetError};
+use super::route_table::{self, AgentRoute, AgentRoutes, NextHop, RouteKey};
+use super::{Cidr, NetConfig, NetError, sysctls};
 
 /// Bytes that the tunnel adds to a packet: 20 of IPv4, 8 of UDP, 8 of VXLAN.
 const OVERHEAD_BYTES: u32 = 36;
@@ -51,10 +54,33 @@ pub enum Tunnel {
     Never,
 }
 
+/// The path of plain packets to the pods of another node.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum NodePath {
+    /// Directly to the node at this address, which is on the same link and is the gateway of its pods.
+    Direct(Ipv4Addr),
+    /// Through the tunnel.
+    Tunnel {
+        /// The other node's address.
+        to: Ipv4Addr,
+        /// This node's address, as the sender; `None`: the kernel chooses it.
+        from: Option<Ipv4Addr>,
+    },
+}
+
+impl NodePath {
+    fn node_address(self) -> Ipv4Addr {
+        let (Self::Direct(address) | Self::Tunnel { to: address, .. }) = self;
+        address
+    }
+}
+
 /// The routes that the node should have.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(super) struct Plan {
     paths: BTreeMap<Cidr, NodePath>,
+    /// The MTU of the link on which each path begins, in bytes.
+    link_mtus: BTreeMap<Cidr, u32>,
     /// Nodes whose pods cannot be reached, and the reason.
     unreachable: Vec<(NodeRoute, String)>,
     /// The smallest MTU of all links to other nodes, in bytes; `None`: there is no tunnel. The tunnel device exists
@@ -66,39 +92,32 @@ pub(super) struct Plan {
 impl Plan {
     /// The nodes that may send through the tunnel, in the order of their pod CIDRs.
     pub(super) fn peers(&self) -> Vec<Ipv4Addr> {
-        if self.link_mtu.is_some() { nodes_in(&self.paths) } else { Vec::new() }
+        self.paths.values().filter(|_| self.link_mtu.is_some()).map(|path| path.node_address()).collect()
     }
 }
 
 /// The nodes that may send through the tunnel, according to the existing routes.
-///
-/// # Errors
-/// When the routes cannot be read.
-pub(super) fn peers(netlink: &mut Netlink, config: &NetConfig) -> Result<Vec<Ipv4Addr>, NetError> {
-    if config.tunnel == Tunnel::Never { Ok(Vec::new()) } else { Ok(nodes_in(&agent_routes(netlink)?)) }
+pub(super) fn peers(existing: &AgentRoutes, config: &NetConfig) -> Vec<Ipv4Addr> {
+    let peers = existing.values().filter_map(|route| match route.next_hop {
+        NextHop::Neighbour(node) | NextHop::Tunnel { to: node, .. } => Some(node),
+        NextHop::Device { .. } | NextHop::Unreachable => None,
+    });
+    peers.filter(|_| config.tunnel != Tunnel::Never).collect()
 }
 
 /// The nodes that this node reaches through the tunnel, according to the existing routes.
-///
-/// # Errors
-/// When the routes cannot be read.
-pub(super) fn tunnelled(netlink: &mut Netlink) -> Result<BTreeSet<Ipv4Addr>, NetError> {
-    let tunnelled = |path| if let NodePath::Tunnel { to, .. } = path { Some(to) } else { None };
-    Ok(agent_routes(netlink)?.into_values().filter_map(tunnelled).collect())
-}
-
-fn nodes_in(paths: &BTreeMap<Cidr, NodePath>) -> Vec<Ipv4Addr> {
-    paths.values().map(|(NodePath::Direct(node) | NodePath::Tunnel { to: node, .. })| *node).collect()
+pub(super) fn tunnelled(existing: &AgentRoutes) -> impl Iterator<Item = Ipv4Addr> {
+    existing.values().filter_map(|route| if let NextHop::Tunnel { to, .. } = route.next_hop { Some(to) } else { None })
 }
 
 /// The properties of this node that determine its routes.
-struct LocalNode {
+pub(super) struct LocalNode {
     tunnel: Tunnel,
     /// This node's pod CIDR.
     pods: Cidr,
-    links: HashMap<u32, Link>,
+    pub(super) links: HashMap<u32, Link>,
     /// The machine's addresses, each with the subnet of its link.
-    addresses: HashMap<Ipv4Addr, Cidr>,
+    pub(super) addresses: HashMap<Ipv4Addr, Cidr>,
     /// The address that other nodes use for this node. `None` if that address is not known yet, is an IPv6 or loopback
     /// address, or is not on this machine because a router translates it (NAT).
     ip: Option<Ipv4Addr>,
@@ -107,15 +126,22 @@ struct LocalNode {
 }
 
 impl LocalNode {
-    fn read(netlink: &mut Netlink, config: &NetConfig, node_ip: Option<IpAddr>) -> Result<Self, NetError> {
-        let links = all_links(netlink)?.into_iter().map(|link| (link.index, link)).collect();
+    /// A node without links and addresses.
+    pub(super) fn new(config: &NetConfig, tunnelled: BTreeSet<Ipv4Addr>) -> Self {
+        let (links, addresses) = Default::default();
+        Self { tunnel: config.tunnel, pods: config.pod_cidr, links, addresses, ip: None, tunnelled }
+    }
+
+    /// Reads the links and addresses. `node_ip` is the address that other nodes use for this node.
+    pub(super) fn read(&mut self, netlink: &mut Netlink, node_ip: Option<IpAddr>) -> Result<(), NetError> {
+        self.links = all_links(netlink)?.into_iter().map(|link| (link.index, link)).collect();
         let addresses = netlink.dump(links::all_addresses()).map_err(|e| netlink_error("list", "addresses", e))?;
-        let addresses: HashMap<Ipv4Addr, Cidr> = addresses.iter().filter_map(links::own_address).collect();
-        let ip = match node_ip {
-            Some(IpAddr::V4(ip)) if addresses.contains_key(&ip) && !ip.is_loopback() => Some(ip),
+        self.addresses = addresses.iter().filter_map(links::own_address).collect();
+        self.ip = match node_ip {
+            Some(IpAddr::V4(ip)) if self.addresses.contains_key(&ip) && !ip.is_loopback() => Some(ip),
             _ => None,
         };
-        Ok(Self { tunnel: config.tunnel, pods: config.pod_cidr, links, addresses, ip, tunnelled: BTreeSet::new() })
+        Ok(())
     }
 
     /// Whether packets between this node and another need no router, in both directions. `hop` describes the way there.
@@ -128,27 +154,13 @@ impl LocalNode {
     }
 }
 
-/// Finds out how the kernel reaches each node, and decides on the route to the node's pods. `node_ip` is the address
-/// that other nodes use for this node. `tunnelled` has the nodes that need the tunnel although they share a link with
-/// this one.
-///
-/// # Errors
-/// When the links or the machine's addresses cannot be read.
-pub(super) fn plan(
-    netlink: &mut Netlink,
-    config: &NetConfig,
-    (node_ip, tunnelled): (Option<IpAddr>, BTreeSet<Ipv4Addr>),
-    nodes: &[NodeRoute],
-) -> Result<Plan, NetError> {
-    if nodes.is_empty() {
-        return Ok(Plan::default());
-    }
-    let local = LocalNode { tunnelled, ..LocalNode::read(netlink, config, node_ip)? };
+/// Finds out how the kernel reaches each node, and decides on the route to the node's pods.
+pub(super) fn plan(netlink: &mut Netlink, local: &LocalNode, nodes: &[NodeRoute]) -> Plan {
     let hops = nodes.iter().map(|node| {
         let answer = netlink.get(links::look_up_route(node.via)).map_err(|error| error.to_string());
         (*node, answer.and_then(|answer| Hop::of(&answer).ok_or_else(|| "the kernel names no link".to_owned())))
     });
-    Ok(decide(&local, hops))
+    decide(local, hops)
 }
 
 fn decide(local: &LocalNode, hops: impl Iterator<Item = (NodeRoute, Result<Hop, String>)>) -> Plan {
@@ -179,6 +191,7 @@ fn decide(local: &LocalNode, hops: impl Iterator<Item = (NodeRoute, Result<Hop, 
                 Tunnel::Never => Err("packets between it and this node need a router, and --tunnel=never".to_owned()),
                 Tunnel::Needed | Tunnel::Always => Ok(NodePath::Tunnel { to: node.via, from: local.ip }),
             }?;
+            plan.link_mtus.insert(node.pod_cidr, link.mtu);
             if local.tunnel != Tunnel::Never {
                 plan.link_mtu = Some(plan.link_mtu.map_or(link.mtu, |mtu| mtu.min(link.mtu)));
             }
@@ -192,65 +205,65 @@ fn decide(local: &LocalNode, hops: impl Iterator<Item = (NodeRoute, Result<Hop, 
     plan
 }
 
-/// Makes the planned routes and removes the agent's other routes. Also creates or removes the tunnel device. If one
-/// route cannot be made, the others are still made.
+/// The tunnel's link, or the reason why there is none.
+pub(super) type TunnelLink = Result<Link, String>;
+
+/// Creates or removes the tunnel device. The kernel removes the routes of the tunnel with it.
 ///
 /// # Errors
-/// [`NetError::Unreachable`] when the pods of some nodes cannot be reached. Otherwise an error of netlink.
-pub(super) fn apply(netlink: &mut Netlink, config: &NetConfig, plan: Plan) -> Result<(), NetError> {
-    let Plan { paths, mut unreachable, link_mtu } = plan;
-    let tunnel = match link_mtu {
-        // The kernel removes the routes of the tunnel with it.
-        None => delete_link_named(netlink, &tunnel_name(&config.bridge)).map(|()| None),
-        Some(mtu) => ensure_tunnel(netlink, config, mtu.saturating_sub(OVERHEAD_BYTES)).map(Some),
+/// When the device cannot be removed. Neighbours need no tunnel, so a missing one is only an error of some routes.
+pub(super) fn make_tunnel(netlink: &mut Netlink, config: &NetConfig, plan: &Plan) -> Result<TunnelLink, NetError> {
+    let Some(link_mtu) = plan.link_mtu else {
+        delete_link_named(netlink, &tunnel_name(&config.bridge))?;
+        return Ok(Err("there is no tunnel".to_owned()));
     };
-    if let Err(error) = &tunnel {
-        tracing::debug!(error = minipod_component_base::report::chain(error), "no tunnel: neighbours need none");
-    }
-    let existing = agent_routes(netlink)?;
-    for (cidr, path) in existing.iter().filter(|(cidr, _)| !paths.contains_key(cidr)) {
-        remove_route(netlink, *cidr, path)?;
-    }
-    let gateway = config.pod_cidr.gateway();
-    for (cidr, path) in paths.into_iter().filter(|(cidr, path)| existing.get(cidr) != Some(path)) {
-        let (via, message) = match (path, &tunnel) {
-            (NodePath::Direct(via), _) => (via, Ok(links::route(Some(cidr), via, links::ROUTE_PROTOCOL))),
-            (NodePath::Tunnel { to, from }, Ok(Some(index))) => {
-                (to, Ok(links::tunnel_route(cidr, (to, from), *index, gateway)))
+    let mtu = config.limit_mtu(link_mtu).saturating_sub(OVERHEAD_BYTES);
+    Ok(ensure_tunnel(netlink, config, mtu).map_err(|error| chain(&error)))
+}
+
+/// Makes the planned routes and removes the other routes to pods. If one route cannot be made, the others are still
+/// made. Returns a text for each node whose pods cannot be reached.
+///
+/// # Errors
+/// An error of netlink.
+pub(super) fn apply(
+    netlink: &mut Netlink,
+    config: &NetConfig,
+    mut plan: Plan,
+    tunnel: &TunnelLink,
+    mtus: &mut PlainMtus,
+) -> Result<Vec<String>, NetError> {
+    let source = config.pod_cidr.gateway();
+    let mut hops = Vec::new();
+    for (&pod_cidr, &path) in &plan.paths {
+        match (path, tunnel) {
+            (NodePath::Direct(via), _) => hops.push((pod_cidr, NextHop::Neighbour(via), plan.link_mtus[&pod_cidr])),
+            (NodePath::Tunnel { to, from }, Ok(link)) => {
+                hops.push((pod_cidr, NextHop::Tunnel { link: link.index, source, to, from }, link.mtu));
             }
-            (NodePath::Tunnel { to, .. }, Ok(None)) => (to, Err("there is no tunnel".to_owned())),
-            (NodePath::Tunnel { to, .. }, Err(error)) => (to, Err(minipod_component_base::report::chain(error))),
-        };
-        let added = message.and_then(|message| {
-            let added = netlink.call(RouteNetlinkMessage::NewRoute(message), NLM_F_CREATE | NLM_F_REPLACE);
-            added.map_err(|error| error.to_string())
-        });
-        if let Err(why) = added {
-            unreachable.push((NodeRoute { pod_cidr: cidr, via }, why));
+            (NodePath::Tunnel { to, .. }, Err(why)) => {
+                plan.unreachable.push((NodeRoute { pod_cidr, via: to }, why.clone()));
+            }
         }
     }
-    if unreachable.is_empty() {
-        return Ok(());
+    let existing = route_table::read(netlink, RouteKey::is_of_pods)?;
+    let sizes = hops.iter().map(|&(pods, hop, mtu)| (pods, hop, config.limit_mtu(mtu).min(config.pod_mtu())));
+    mtus.set_paths(sizes, &existing);
+    let wanted = hops.into_iter().map(|(pods, next_hop, link_mtu)| {
+        let mtu = mtus.mtu(pods).or(config.path_mtu.filter(|mtu| *mtu < link_mtu));
+        (RouteKey::of_pods(pods), AgentRoute { next_hop, mtu })
+    });
+    for (pod_cidr, error) in route_table::change(netlink, &existing, &wanted.collect())? {
+        plan.unreachable.push((NodeRoute { pod_cidr, via: plan.paths[&pod_cidr].node_address() }, error.to_string()));
     }
-    let descriptions =
-        unreachable.iter().take(MAX_NAMED_NODES).map(|(node, why)| format!("{} at {}: {why}", node.pod_cidr, node.via));
-    Err(NetError::Unreachable { nodes: unreachable.len(), which: descriptions.collect::<Vec<_>>().join("; ") })
+    Ok(plan.unreachable.iter().map(|(node, why)| format!("{} at {}: {why}", node.pod_cidr, node.via)).collect())
 }
 
-fn remove_route(netlink: &mut Netlink, cidr: Cidr, path: &NodePath) -> Result<(), NetError> {
-    let removed = netlink.call(RouteNetlinkMessage::DelRoute(links::agent_route(cidr)), 0);
-    ignore_errno(removed, Errno::ESRCH).map_err(|e| netlink_error("remove route", &format!("{cidr} by {path:?}"), e))
-}
-
-/// Removes all routes that the agent has made.
-pub(super) fn remove_all(netlink: &mut Netlink) -> Result<(), NetError> {
-    agent_routes(netlink)?.iter().try_for_each(|(cidr, path)| remove_route(netlink, *cidr, path))
-}
-
-/// The existing routes that the agent has made.
-fn agent_routes(netlink: &mut Netlink) -> Result<BTreeMap<Cidr, NodePath>, NetError> {
-    let messages = netlink.dump(links::all_routes()).map_err(|e| netlink_error("list", "routes", e))?;
-    Ok(messages.iter().filter_map(links::parse_agent_route).collect())
+/// Makes an error from the texts for the nodes whose pods cannot be reached, if there are any.
+pub(super) fn outcome(mut unreachable: Vec<String>) -> Result<(), NetError> {
+    let nodes = unreachable.len();
+    unreachable.truncate(MAX_NAMED_NODES);
+    if nodes == 0 { Ok(()) } else { Err(NetError::Unreachable { nodes, which: unreachable.join("; ") }) }
 }
 
 pub(super) fn tunnel_name(bridge: &str) -> String {
@@ -258,7 +271,7 @@ pub(super) fn tunnel_name(bridge: &str) -> String {
     format!("{}-t", bridge.get(..13).unwrap_or(bridge))
 }
 
-fn ensure_tunnel(netlink: &mut Netlink, config: &NetConfig, mtu: u32) -> Result<u32, NetError> {
+fn ensure_tunnel(netlink: &mut Netlink, config: &NetConfig, mtu: u32) -> Result<Link, NetError> {
     let name = tunnel_name(&config.bridge);
     let link = match find_tunnel(netlink, config)? {
         Some(link) => link,
@@ -268,22 +281,17 @@ fn ensure_tunnel(netlink: &mut Netlink, config: &NetConfig, mtu: u32) -> Result<
             find_link(netlink, &name)?.ok_or_else(|| netlink_error("find link", &name, Errno::ENODEV.into()))?
         }
     };
-    if let Err(error) = disable_reverse_path_filter(&name) {
+    // Packets may come through the tunnel although their answers go directly or through WireGuard. The reverse path
+    // filter must be loose or off for that, and the loose mode works only on a link with an address. udev sets the
+    // filter shortly after a link appears, so the agent checks it with each update of the routes.
+    set_single_addresses(netlink, &name, link.index, vec![(config.pod_cidr.gateway(), AddressScope::Link)])?;
+    if let Err(error) = sysctls::set_for_link(&name, "rp_filter", 0) {
         tracing::debug!(%error, name, "its reverse path filter stays as it is");
     }
     if link.mtu != mtu {
         netlink.call(links::set_mtu(link.index, mtu), 0).map_err(|e| netlink_error("set the MTU of", &name, e))?;
     }
-    Ok(link.index)
-}
-
-/// Turns off the reverse path filter of the tunnel device. Packets from a node on the same link may come through the
-/// tunnel although the answers go directly. On a device without an address, the filter drops such packets even in loose
-/// mode (`rp_filter=2`). udev sets that mode shortly after a link appears, so the agent checks it with each update of
-/// the routes.
-fn disable_reverse_path_filter(tunnel: &str) -> std::io::Result<()> {
-    let file = format!("/proc/sys/net/ipv4/conf/{tunnel}/rp_filter");
-    if std::fs::read_to_string(&file)?.trim() == "0" { Ok(()) } else { std::fs::write(file, "0") }
+    Ok(Link { mtu, ..link })
 }
 
 /// The tunnel device, if it has the configured port. The port of a device cannot change, so this function removes a

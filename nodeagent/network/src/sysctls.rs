@@ -19,6 +19,15 @@ pub(super) fn enable_forwarding() -> io::Result<()> {
     raise(&Path::new(NET).join("ipv4/ip_forward"), 1)
 }
 
+/// Sets an IPv4 parameter of a link, or of the pseudo link `all`.
+pub(super) fn set_for_link(link: &str, name: &str, value: u64) -> io::Result<()> {
+    let file = Path::new(NET).join("ipv4/conf").join(link).join(name);
+    if read(&file)? == value {
+        return Ok(());
+    }
+    fs::write(&file, value.to_string()).map_err(|error| failed("set", &file, &error))
+}
+
 /// Prepares the tracking of connections for Services. The parameters exist only after the first NAT rule.
 pub(super) fn tune_conntrack() -> io::Result<()> {
     let processors = std::thread::available_parallelism().map_or(1, usize::from);

@@ -24,7 +24,7 @@ pub struct Reserved {
 pub(super) enum Holder {
     /// An API server or a member of the store, also while it restarts.
     Server,
-    /// The tunnel between the nodes, also while no node needs it.
+    /// The tunnel between the nodes, also while no node needs it, or WireGuard.
     Tunnel,
     /// The `hostPort` of the pod with this address.
     Pod(Ipv4Addr),
@@ -72,8 +72,10 @@ impl Machine {
                 machine.hold(Protocol::Tcp, server.port(), None, Holder::Server);
             }
         }
-        let (tunnel_port, forwards) = network.own_ports();
-        machine.hold(Protocol::Udp, tunnel_port, None, Holder::Tunnel);
+        let (tunnel_ports, forwards) = network.own_ports();
+        for port in tunnel_ports {
+            machine.hold(Protocol::Udp, port, None, Holder::Tunnel);
+        }
         for forward in forwards {
             let mapping = forward.mapping;
             machine.hold(mapping.protocol, mapping.host_port, mapping.host_ip, Holder::Pod(forward.pod_ip));

@@ -102,6 +102,7 @@ impl ServiceRules {
     /// # Errors
     /// An error of nft or netlink. The old rules stay, and the next call makes up for these changes.
     pub fn apply(&mut self, network: &Network, changes: ServiceChanges, reserved: &Reserved) -> Result<(), NetError> {
+        network.set_service_cidr(reserved.services);
         let (pods, cluster) = network.ranges();
         let place = Place { bridge: self.bridge.clone(), pods, cluster: cluster.unwrap_or(pods) };
         self.pending.extend(changes);

@@ -1,0 +1,131 @@
+//! Keeps the routing rules (ip-rule(8)) that lead into the agent's own tables.
+
+use std::net::IpAddr;
+
+use netlink_packet_core::{NLM_F_CREATE, NLM_F_EXCL};
+use netlink_packet_route::route::RouteProtocol;
+use netlink_packet_route::rule::{RuleAction, RuleAttribute, RuleFlags, RuleMessage};
+use netlink_packet_route::{AddressFamily, RouteNetlinkMessage};
+use nix::errno::Errno;
+use sha2::{Digest as _, Sha256};
+
+use crate::netlink::Netlink;
+use crate::requests::{ignore_errno, is_errno, netlink_error};
+use crate::route_table::RouteKey;
+use crate::{Cidr, NetError};
+
+/// The ids of an agent's own tables. They come from the name of its bridge, so two agents of a machine share nothing.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) struct Tables {
+    /// The table with the addresses of the other nodes.
+    pub(super) nodes: u32,
+    /// The table with the helper addresses.
+    pub(super) helpers: u32,
+}
+
+impl Tables {
+    pub(super) fn of(bridge: &str) -> Self {
+        let hash = Sha256::digest(bridge);
+        let nodes = u32::from_be_bytes([b'm', b'p', hash[0], hash[1] & !1]);
+        Self { nodes, helpers: nodes + 1 }
+    }
+
+    /// The metric of a route into the device, and the worse one of the route that remains when the device is gone. They
+    /// equal the ids, so they also mark this agent's routes in the main table.
+    pub(super) fn metrics(self) -> [u32; 2] {
+        [self.nodes, self.helpers]
+    }
+
+    pub(super) fn owns(self, key: &RouteKey) -> bool {
+        self.metrics().contains(&key.metric)
+    }
+}
+
+/// A routing rule. Rules without a lookup name a table too, which marks them as this agent's.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub(super) struct IpRule {
+    pub(super) priority: u32,
+    pub(super) from: Option<Cidr>,
+    pub(super) to: Option<Cidr>,
+    /// The link on which the packet has arrived. `lo` stands for the machine's own packets.
+    pub(super) link: Option<String>,
+    /// A bit that the packet's mark has.
+    pub(super) mark: Option<u32>,
+    /// Whether the rule is for the packets that do not meet the conditions.
+    pub(super) is_inverted: bool,
+    pub(super) action: RuleAction,
+    pub(super) table: u32,
+    /// The priority at which the action `Goto` continues.
+    pub(super) target: Option<u32>,
+}
+
+impl IpRule {
+    fn message(&self) -> RuleMessage {
+        let mut message = RuleMessage::default();
+        message.header.family = AddressFamily::Inet;
+        message.header.action = self.action;
+        message.header.flags.set(RuleFlags::Invert, self.is_inverted);
+        message.header.src_len = self.from.map_or(0, |range| range.prefix);
+        message.header.dst_len = self.to.map_or(0, |range| range.prefix);
+        let attributes = [
+            Some(RuleAttribute::Priority(self.priority)),
+            Some(RuleAttribute::Table(self.table)),
+            // systemd-networkd deletes the rules of other programs, unless they have this protocol.
+            Some(RuleAttribute::Protocol(RouteProtocol::Kernel)),
+            self.from.map(|range| RuleAttribute::Source(range.base.into())),
+            self.to.map(|range| RuleAttribute::Destination(range.base.into())),
+            self.link.clone().map(RuleAttribute::Iifname),
+            self.mark.map(RuleAttribute::FwMark),
+            self.mark.map(RuleAttribute::FwMask),
+            self.target.map(RuleAttribute::Goto),
+        ];
+        message.attributes = attributes.into_iter().flatten().collect();
+        message
+    }
+
+    fn parse(answer: RouteNetlinkMessage) -> Option<Self> {
+        let RouteNetlinkMessage::NewRule(RuleMessage { header, attributes, .. }) = answer else { return None };
+        let is_inverted = header.flags.contains(RuleFlags::Invert);
+        let mut rule = Self { is_inverted, action: header.action, ..Self::default() };
+        for attribute in attributes {
+            match attribute {
+                RuleAttribute::Priority(priority) => rule.priority = priority,
+                RuleAttribute::Table(table) => rule.table = table,
+                RuleAttribute::Source(IpAddr::V4(ip)) => rule.from = Some(Cidr::around(ip, header.src_len)),
+                RuleAttribute::Destination(IpAddr::V4(ip)) => rule.to = Some(Cidr::around(ip, header.dst_len)),
+                RuleAttribute::Iifname(name) => rule.link = Some(name),
+                RuleAttribute::FwMark(mark) => rule.mark = Some(mark),
+                RuleAttribute::Goto(target) => rule.target = Some(target),
+                _ => {}
+            }
+        }
+        Some(rule)
+    }
+}
+
+/// The existing rules of the agent with these tables.
+pub(super) fn read(netlink: &mut Netlink, tables: Tables) -> Result<Vec<IpRule>, NetError> {
+    let mut question = RuleMessage::default();
+    question.header.family = AddressFamily::Inet;
+    let all = match netlink.dump(RouteNetlinkMessage::GetRule(question)) {
+        // The kernel lacks CONFIG_IP_MULTIPLE_TABLES, which a plain network does not need.
+        Err(error) if is_errno(&error, Errno::EOPNOTSUPP) => Vec::new(),
+        answer => answer.map_err(|e| netlink_error("list", "routing rules", e))?,
+    };
+    let all = all.into_iter().filter_map(IpRule::parse);
+    Ok(all.filter(|rule| [tables.nodes, tables.helpers].contains(&rule.table)).collect())
+}
+
+/// Adds the missing rules in their order, and then removes the agent's other rules.
+pub(super) fn set(netlink: &mut Netlink, tables: Tables, wanted: &[IpRule]) -> Result<(), NetError> {
+    let existing = read(netlink, tables)?;
+    for rule in wanted.iter().filter(|rule| !existing.contains(rule)) {
+        let added = netlink.call(RouteNetlinkMessage::NewRule(rule.message()), NLM_F_CREATE | NLM_F_EXCL);
+        added.map_err(|e| netlink_error("add the routing rule", &rule.priority.to_string(), e))?;
+    }
+    for rule in existing.iter().filter(|rule| !wanted.contains(rule)) {
+        let removed = ignore_errno(netlink.call(RouteNetlinkMessage::DelRule(rule.message()), 0), Errno::ENOENT);
+        removed.map_err(|e| netlink_error("remove the routing rule", &rule.priority.to_string(), e))?;
+    }
+    Ok(())
+}

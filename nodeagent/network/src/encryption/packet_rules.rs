@@ -1,0 +1,150 @@
+//! Writes the chains for nft that encryption needs. They are part of the agent's main table.
+//!
+//! The routes decide that a packet is encrypted, and these chains make the exceptions. So a node without the chains
+//! encrypts more packets, and never fewer. Only packets to the address of a node get a mark.
+
+use std::collections::BTreeSet;
+use std::net::Ipv4Addr;
+
+use super::Stage;
+use super::peer::HELPER_RANGE;
+use crate::Cidr;
+use crate::firewall::set_of;
+
+/// A bit of the packet mark: the packet goes to a node's address without encryption. Like the next two bits, it is none
+/// that kube-proxy, Tailscale or the agent's probes use.
+pub(super) const PLAIN_MARK: u32 = 0x1000_0000;
+/// A bit of the packet mark: the packet goes to a node's address through the device. In the mark of a connection: the
+/// connection has done so.
+pub(super) const DEVICE_MARK: u32 = 0x0200_0000;
+/// A bit of a connection's mark: the connection has come from the device.
+const ARRIVED_MARK: u32 = 0x0400_0000;
+
+/// The inputs of the chains.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) struct EncryptionRules {
+    pub(super) stage: Stage,
+    pub(super) bridge: String,
+    /// The name of the WireGuard device.
+    pub(super) device: String,
+    pub(super) pod_cidr: Cidr,
+    pub(super) cluster_cidr: Cidr,
+    /// This node's InternalIP.
+    pub(super) address: Option<Ipv4Addr>,
+    /// The machine's address into which a router translates the InternalIP (1:1 NAT).
+    pub(super) private_address: Option<Ipv4Addr>,
+    /// The InternalIPs of the other nodes.
+    pub(super) nodes: BTreeSet<Ipv4Addr>,
+}
+
+impl EncryptionRules {
+    /// The first rules of the chain that masquerades. A peer accepts only this node's own addresses as senders, and
+    /// pods keep theirs.
+    pub(crate) fn source_rules(&self) -> String {
+        let Self { device, pod_cidr, .. } = self;
+        let not_own = self.address.map(|address| format!("ip saddr != {address} ")).unwrap_or_default();
+        let gateway = pod_cidr.gateway();
+        format!(
+            r#"        oifname "{device}" ip saddr {pod_cidr} return
+        oifname "{device}" ip saddr != {HELPER_RANGE} {not_own}fib saddr type local snat to {gateway}
+"#
+        )
+    }
+
+    /// The commands that add the chains to a table whose chains are empty.
+    ///
+    /// Chain `wg_arriving`: helper addresses, and in the stage On the addresses of other nodes' pods, come only from
+    /// the device. For a machine behind 1:1 NAT, this chain and `wg_leaving` do the router's work on packets that the
+    /// router could not see.
+    ///
+    /// Chain `wg_choice`: the answer to a client of a node port goes back the way that the client has come. A TCP
+    /// connection keeps the way on which it has begun, because its sender's address differs between the two ways. An
+    /// ICMP error quotes a packet, so it is encrypted if that packet was.
+    ///
+    /// Chain `wg_prerouting`: packets that only pass through the machine stay as they are.
+    ///
+    /// Chain `wg_output`: the machine's own connections are encrypted if a Service has chosen their receiver.
+    ///
+    /// Chain `wg_forward`: a peer cannot use this node as a way out, and a pod of a relay cannot speak for other nodes.
+    ///
+    /// Chain `wg_leaving`: in the stage On, it drops the packets that deleted routing rules would let out.
+    pub(crate) fn commands(&self, table: &str) -> String {
+        let Self { stage, bridge, device, pod_cidr, cluster_cidr, .. } = self;
+        // A rule of a later stage becomes a comment.
+        let from = |first: Stage| if *stage >= first { "" } else { "# " };
+        let (sending, on) = (from(Stage::Sending), from(Stage::On));
+        let (mut to_private, mut to_public) = (String::new(), String::new());
+        if let Some((public, private)) = self.address.zip(self.private_address) {
+            to_private = format!(r#"iifname "{device}" ip daddr {public} ip daddr set {private}"#);
+            to_public =
+                format!("ct direction reply ct mark & {ARRIVED_MARK} != 0 ip saddr {private} ip saddr set {public}");
+        }
+        let nodes = set_of(&self.nodes).map(|all| format!("add element ip {table} nodes {all}\n")).unwrap_or_default();
+        let plain = format!("meta mark set meta mark | {PLAIN_MARK} accept");
+        let encrypt = format!("meta mark set meta mark | {DEVICE_MARK} accept");
+        let inside = format!(r#"{{ "{bridge}", "{device}" }}"#);
+        let secret = format!(r#"{{ "{device}", "lo" }}"#);
+        let either_mark = DEVICE_MARK | ARRIVED_MARK;
+        format!(
+            r#"table ip {table} {{
+    set nodes {{ type ipv4_addr; }}
+    chain wg_arriving {{
+        type filter hook prerouting priority raw; policy accept;
+        {to_private}
+        iifname {secret} accept
+        ip saddr {HELPER_RANGE} ip daddr {HELPER_RANGE} drop
+        {on}iifname != "{bridge}" ip saddr {cluster_cidr} fib saddr . iif oif missing drop
+    }}
+    chain wg_choice {{
+        ct state related ct mark & {either_mark} != 0 {encrypt}
+        ct direction reply ct status dnat ct mark & {ARRIVED_MARK} == 0 {plain}
+        ct direction reply accept
+        ct mark & {DEVICE_MARK} != 0 {encrypt}
+        ct status snat meta l4proto {{ tcp, sctp }} {plain}
+    }}
+    chain wg_prerouting {{
+        type filter hook prerouting priority -90; policy accept;
+        iifname "{device}" ct direction original ct mark set ct mark | {ARRIVED_MARK}
+        {on}iifname != {secret} ct direction reply ct mark & {DEVICE_MARK} != 0 drop
+        ip daddr != @nodes accept
+        iifname != {inside} ct status & dnat == 0 {plain}
+        goto wg_choice
+    }}
+    chain wg_output {{
+        type route hook output priority -90; policy accept;
+        ip daddr {HELPER_RANGE} oifname != {secret} ct mark & {ARRIVED_MARK} != 0 drop
+        ip daddr != @nodes accept
+        {sending}ct status & (dnat | confirmed) == dnat {encrypt}
+        goto wg_choice
+    }}
+    chain wg_forward {{
+        type filter hook forward priority filter; policy accept;
+        ct status dnat accept
+        iifname "{bridge}" oifname "{device}" ip saddr != {pod_cidr} drop
+        iifname "{device}" oifname != {inside} ip daddr != {cluster_cidr} drop
+        {on}ct direction reply accept
+        {on}iifname != {inside} oifname {inside} ip saddr != {cluster_cidr} drop
+    }}
+    chain wg_leaving {{
+        type filter hook postrouting priority 110; policy accept;
+        {to_public}
+        oifname "{device}" tcp flags syn tcp option maxseg size set rt mtu
+        oifname "{device}" ip daddr @nodes ct direction original ct mark set ct mark | {DEVICE_MARK}
+        {on}oifname {secret} accept
+        {on}ct direction original ct mark & {DEVICE_MARK} != 0 drop
+        {on}ip daddr @nodes ct status & (dnat | confirmed) == dnat drop
+        {on}ip daddr @nodes ct status & confirmed == 0 ct original ip saddr {pod_cidr} drop
+    }}
+}}
+flush set ip {table} nodes
+{nodes}"#
+        )
+    }
+}
+
+/// The commands that remove the chains, if the table has them. They must be empty.
+pub(super) fn removal(table: &str) -> String {
+    let chains = ["arriving", "prerouting", "output", "choice", "forward", "leaving"]
+        .map(|name| format!("add chain ip {table} wg_{name}\ndelete chain ip {table} wg_{name}\n"));
+    format!("{}add set ip {table} nodes {{ type ipv4_addr; }}\ndelete set ip {table} nodes\n", chains.concat())
+}

@@ -1,0 +1,291 @@
+//! Decides on the routes and rules of a node with encryption. They keep packets secret without nftables and without the
+//! device: each route into the device has an `unreachable` route below it.
+//!
+//! The routes to pods are in the main table. The routes to the nodes' own addresses are in a table of the agent, which
+//! only forwarded packets and those from the pod range use. So ssh, the store and WireGuard itself keep their ways.
+
+use std::collections::{BTreeMap, BTreeSet, HashMap};
+use std::net::{IpAddr, Ipv4Addr};
+
+use netlink_packet_route::rule::RuleAction;
+
+use super::ip_rules::{IpRule, Tables};
+use super::packet_rules::{DEVICE_MARK, EncryptionRules, PLAIN_MARK};
+use super::peer::{HELPER_RANGE, OwnNode, carried_addresses};
+use super::saved::ClusterView;
+use super::{Peer, Stage};
+use crate::route_table::{AgentRoute, AgentRoutes, MAIN_TABLE, NextHop, RouteKey};
+use crate::{Cidr, NAMESERVER, NetConfig};
+
+/// The priority of the first routing rule. The rules of Tailscale and of clouds come later.
+const FIRST_PRIORITY: u32 = 1090;
+const LAST_PRIORITY: u32 = FIRST_PRIORITY + 9;
+/// Stands in the packet rules for a missing device. No link has this name.
+const NO_DEVICE: &str = "mpw";
+
+/// The node's WireGuard device.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct DeviceFacts<'a> {
+    pub(super) name: &'a str,
+    pub(super) index: u32,
+    pub(super) own: OwnNode,
+}
+
+/// All that the plan depends on.
+pub(super) struct PlanInputs<'a> {
+    pub(super) config: &'a NetConfig,
+    pub(super) cluster_cidr: Option<Cidr>,
+    pub(super) view: &'a ClusterView,
+    pub(super) device: Option<DeviceFacts<'a>>,
+    /// The machine's addresses.
+    pub(super) addresses: &'a HashMap<Ipv4Addr, Cidr>,
+    /// The machine's address into which a router translates the InternalIP (1:1 NAT).
+    pub(super) private_address: Option<Ipv4Addr>,
+    /// The addresses of nodes that have just left. Pods may still have connections to them.
+    pub(super) departed: BTreeSet<Ipv4Addr>,
+    /// The MTUs of the narrow paths in bytes, by the name of the node.
+    pub(super) mtus: BTreeMap<&'a str, u32>,
+}
+
+/// The state that the kernel should have.
+#[derive(Debug)]
+pub(crate) struct EncryptionPlan {
+    /// The routes that [`Tables::owns`].
+    pub(super) routes: AgentRoutes,
+    /// The routes to the pods of other nodes. `None` while these are plain.
+    pub(super) pod_routes: Option<AgentRoutes>,
+    pub(super) ip_rules: Vec<IpRule>,
+    /// This node, and the peers that its device should have.
+    pub(super) own: Option<OwnNode>,
+    pub(super) peers: Vec<Peer>,
+    pub(crate) packet_rules: EncryptionRules,
+    /// A text for each node whose pods cannot be reached with encryption, by the name of the node.
+    pub(crate) unreachable: BTreeMap<String, String>,
+}
+
+impl PlanInputs<'_> {
+    /// Whether the node with these pods is this machine too: another agent here, or a former self.
+    fn is_here(&self, pod_cidr: Cidr) -> bool {
+        pod_cidr.overlaps(self.config.pod_cidr) || self.addresses.contains_key(&pod_cidr.gateway())
+    }
+
+    /// The addresses of the other nodes that are neither this machine's nor those of pods.
+    fn node_addresses(&self) -> BTreeSet<Ipv4Addr> {
+        let taken = [self.config.pod_cidr, HELPER_RANGE].into_iter().chain(self.cluster_cidr);
+        let all = self.view.nodes().iter().filter_map(|node| node.plain_route()).map(|route| route.via);
+        let foreign = all.filter(|ip| !self.addresses.contains_key(ip) && self.view.address != Some((*ip).into()));
+        let usable = foreign.filter(|ip| !ip.is_loopback() && !ip.is_unspecified() && !ip.is_multicast());
+        usable.filter(|ip| !taken.clone().any(|range| range.contains(*ip))).collect()
+    }
+}
+
+pub(super) fn decide(inputs: &PlanInputs<'_>) -> EncryptionPlan {
+    let PlanInputs { config, view, device, .. } = *inputs;
+    let tables = Tables::of(&config.bridge);
+    let cluster_cidr = inputs.cluster_cidr.unwrap_or(config.pod_cidr);
+    let peers: Vec<Peer> = view.peers.iter().filter(|peer| !inputs.is_here(peer.pod_cidr)).cloned().collect();
+    let nodes = &inputs.node_addresses() | &inputs.departed;
+    let is_sending = view.stage >= Stage::Sending;
+
+    // Packets for these ranges never leave in plain text. Without nftables, nothing translates a cluster IP or the
+    // address of the name server, and their packets would take the default route.
+    let untranslated = view.service_cidr.into_iter().chain([Cidr::around(NAMESERVER, 32)]).filter(|_| is_sending);
+    let open: Vec<_> = untranslated.map(|range| (MAIN_TABLE, range)).chain([(tables.helpers, HELPER_RANGE)]).collect();
+    let others = view.nodes().iter().map(|node| node.pod_cidr).filter(|pods| !inputs.is_here(*pods));
+    let pods = others.filter(|pods| !cluster_cidr.contains(pods.base)).chain([cluster_cidr]).filter(|_| is_sending);
+    let closed = pods.map(|range| (MAIN_TABLE, range)).chain(open.iter().copied());
+    let closed = closed.chain(nodes.iter().map(|ip| (tables.nodes, Cidr::around(*ip, 32))));
+    let [better, worse] = tables.metrics();
+    let dropping = AgentRoute { next_hop: NextHop::Unreachable, mtu: None };
+    let mut routes: AgentRoutes =
+        closed.map(|(table, destination)| (RouteKey { table, destination, metric: worse }, dropping)).collect();
+
+    let mut pod_routes = AgentRoutes::new();
+    if let Some(DeviceFacts { index, own, .. }) = device {
+        let into_device =
+            AgentRoute { next_hop: NextHop::Device { link: index, source: own.pod_cidr.gateway() }, mtu: None };
+        for (table, destination) in open {
+            routes.insert(RouteKey { table, destination, metric: better }, into_device);
+        }
+        for (peer, address) in peers.iter().zip(carried_addresses(&own, &peers)) {
+            let route = AgentRoute { mtu: inputs.mtus.get(peer.name.as_str()).copied(), ..into_device };
+            pod_routes.insert(RouteKey::of_pods(peer.pod_cidr), route);
+            if let Some(ip) = address.filter(|ip| nodes.contains(ip)) {
+                routes
+                    .insert(RouteKey { table: tables.nodes, destination: Cidr::around(ip, 32), metric: better }, route);
+            }
+        }
+    }
+    let packet_rules = EncryptionRules {
+        stage: view.stage,
+        bridge: config.bridge.clone(),
+        device: device.map_or(NO_DEVICE, |device| device.name).to_owned(),
+        pod_cidr: config.pod_cidr,
+        cluster_cidr,
+        address: if let Some(IpAddr::V4(ip)) = view.address { Some(ip) } else { None },
+        private_address: inputs.private_address,
+        nodes,
+    };
+    EncryptionPlan {
+        routes,
+        pod_routes: is_sending.then_some(pod_routes),
+        ip_rules: ip_rules(&packet_rules, tables),
+        unreachable: unreachable(inputs, &peers),
+        own: device.map(|device| device.own),
+        peers,
+        packet_rules,
+    }
+}
+
+fn unreachable(inputs: &PlanInputs<'_>, peers: &[Peer]) -> BTreeMap<String, String> {
+    let own = inputs.config.pod_cidr;
+    let with_key: BTreeSet<Cidr> = peers.iter().map(|peer| peer.pod_cidr).collect();
+    let described = inputs.view.nodes().iter().filter_map(|node| {
+        let reason = match node.pod_cidr {
+            pods if pods.overlaps(own) => format!("pods of this node have addresses in {own}"),
+            pods if with_key.contains(&pods) || inputs.is_here(pods) => return None,
+            _ => format!("node {} has no key for WireGuard: upgrade its agent", node.name),
+        };
+        Some((node.name.clone(), node.describe(&reason)))
+    });
+    described.collect()
+}
+
+/// The exception for marked packets comes first, so that no new rule takes an open connection.
+fn ip_rules(rules: &EncryptionRules, tables: Tables) -> Vec<IpRule> {
+    let rule = |place: u32| IpRule {
+        priority: FIRST_PRIORITY + place,
+        action: RuleAction::ToTable,
+        table: tables.nodes,
+        ..IpRule::default()
+    };
+    let device = Some(rules.device.clone());
+    let mut all = vec![
+        IpRule { priority: LAST_PRIORITY, action: RuleAction::Nop, ..rule(0) },
+        IpRule { mark: Some(PLAIN_MARK), action: RuleAction::Goto, target: Some(LAST_PRIORITY), ..rule(1) },
+        IpRule { from: Some(HELPER_RANGE), to: Some(HELPER_RANGE), table: tables.helpers, ..rule(0) },
+        IpRule { mark: Some(DEVICE_MARK), ..rule(2) },
+    ];
+    if rules.stage >= Stage::Sending {
+        all.push(IpRule { from: Some(rules.pod_cidr), ..rule(3) });
+        all.push(IpRule { link: Some("lo".to_owned()), is_inverted: true, ..rule(4) });
+    } else {
+        // A relay passes on the packets of nodes that are a stage further.
+        all.push(IpRule { link: device.clone(), ..rule(5) });
+    }
+    if let Some((public, _)) = rules.address.zip(rules.private_address) {
+        // Without nftables, the machine would forward the decrypted packets for its public address to its router.
+        all.push(IpRule { link: device, to: Some(Cidr::around(public, 32)), action: RuleAction::Blackhole, ..rule(6) });
+    }
+    all
+}
+
+#[cfg(test)]
+pub(super) mod tests {
+    use super::*;
+    use crate::OtherNode;
+    use crate::encryption::PublicKey;
+
+    /// The node `nN` with the pods 10.42.N.0/24, at 192.0.2.N.
+    pub(in crate::encryption) fn peer(number: u8) -> Peer {
+        Peer {
+            name: format!("n{number}"),
+            pod_cidr: Cidr::around([10, 42, number, 0].into(), 24),
+            address: Some([192, 0, 2, number].into()),
+            key: PublicKey([number; 32]),
+            endpoints: vec![([192, 0, 2, number], 7657).into()],
+            is_relay: false,
+            is_behind_nat: false,
+        }
+    }
+
+    pub(in crate::encryption) fn node_of(peer: &Peer) -> OtherNode {
+        OtherNode { name: peer.name.clone(), pod_cidr: peer.pod_cidr, address: peer.address }
+    }
+
+    /// The plan of node 0, on whose machine node 9 runs too. Node 8 has just left, and the path to node 1 is narrow.
+    fn plan(stage: Stage, has_device: bool, peers: &[Peer], without_key: &[Peer]) -> EncryptionPlan {
+        let Peer { key, pod_cidr, address, .. } = peer(0);
+        let cluster_cidr = "10.42.0.0/16".parse().ok();
+        let own = OwnNode { key, pod_cidr, cluster_cidr, address };
+        let mut view = ClusterView { address, service_cidr: "10.43.0.0/16".parse().ok(), ..ClusterView::default() };
+        view.set_nodes(Some(stage), &peers.iter().chain(without_key).map(node_of).collect::<Vec<_>>(), peers);
+        let addresses = [[192, 0, 2, 0], [10, 42, 0, 1], [10, 42, 9, 1]].map(Ipv4Addr::from);
+        decide(&PlanInputs {
+            config: &NetConfig::of_test("mp0", "/nowhere".as_ref(), "10.42.0.0/24"),
+            cluster_cidr,
+            view: &view,
+            device: has_device.then_some(DeviceFacts { name: "mpw0", index: 7, own }),
+            addresses: &addresses.map(|ip| (ip, Cidr::around(ip, 24))).into(),
+            private_address: None,
+            departed: [[192, 0, 2, 8].into()].into(),
+            mtus: [("n1", 1_200)].into(),
+        })
+    }
+
+    /// The fate of a pod's packet to this address, if the packet looks in the table of the nodes.
+    fn fate(plan: &EncryptionPlan, to: &str) -> String {
+        let to: Ipv4Addr = to.parse().expect("an address");
+        let all = plan.routes.iter().chain(plan.pod_routes.iter().flatten());
+        let fitting = all.filter(|(key, _)| key.destination.contains(to) && key.destination != HELPER_RANGE);
+        let best = fitting.min_by_key(|(key, _)| (key.table == MAIN_TABLE, 32 - key.destination.prefix, key.metric));
+        match best.map(|(_, route)| (route.next_hop, route.mtu)) {
+            None => "plain".to_owned(),
+            Some((NextHop::Unreachable, _)) => "dropped".to_owned(),
+            Some((_, mtu)) => mtu.map_or_else(|| "device".to_owned(), |mtu| format!("device {mtu}")),
+        }
+    }
+
+    #[test]
+    fn a_packet_for_the_cluster_goes_into_the_device_or_nowhere() {
+        let at = |number, address: [u8; 4]| Peer { address: Some(address.into()), ..peer(number) };
+        let outside = Peer { pod_cidr: "10.7.0.0/24".parse().expect("a range"), ..peer(7) };
+        let twins = [at(4, [192, 168, 1, 2]), at(5, [192, 168, 1, 2])];
+        let peers = [[peer(1), peer(2)], twins, [at(6, [10, 42, 2, 5]), outside]].concat();
+        let plans = [(Stage::Prepared, true), (Stage::On, true), (Stage::On, false)];
+        let plans = plans.map(|(stage, has_device)| plan(stage, has_device, &peers, &[peer(3)]));
+        for (what, to, want) in [
+            ("a pod", "10.42.2.5", ["plain", "device", "dropped"]),
+            ("a pod on a narrow path", "10.42.1.5", ["plain", "device 1200", "dropped"]),
+            ("a pod outside of the cluster's range", "10.7.0.5", ["plain", "device", "dropped"]),
+            ("a pod of a node without a key", "10.42.3.5", ["plain", "dropped", "dropped"]),
+            ("a pod of an unknown node", "10.42.77.5", ["plain", "dropped", "dropped"]),
+            ("a cluster IP", "10.43.0.9", ["plain", "device", "dropped"]),
+            ("the name server", "169.254.76.53", ["plain", "device", "dropped"]),
+            ("a node", "192.0.2.2", ["device", "device", "dropped"]),
+            ("a node on a narrow path", "192.0.2.1", ["device 1200", "device 1200", "dropped"]),
+            ("a node without a key", "192.0.2.3", ["dropped"; 3]),
+            ("a node that has just left", "192.0.2.8", ["dropped"; 3]),
+            ("the address of two nodes", "192.168.1.2", ["dropped"; 3]),
+            ("another machine", "192.0.2.77", ["plain"; 3]),
+        ] {
+            assert_eq!(plans.each_ref().map(|plan| fate(plan, to)), want, "{what}");
+        }
+        let lacks = "10.42.3.0/24 at 192.0.2.3: node n3 has no key for WireGuard: upgrade its agent";
+        assert_eq!(Vec::from_iter(plans[1].unreachable.values()), [lacks]);
+        assert!(!plans[1].packet_rules.nodes.contains(&[10, 42, 2, 5].into()), "a node names the address of a pod");
+    }
+
+    #[test]
+    fn a_node_whose_pods_are_on_this_machine_is_no_peer() {
+        let sibling = Peer { address: peer(0).address, ..peer(9) };
+        let heir = Peer { pod_cidr: peer(0).pod_cidr, ..peer(2) };
+        let plan = plan(Stage::On, true, &[sibling, heir], &[]);
+        assert!(plan.peers.is_empty() && plan.pod_routes == Some(AgentRoutes::new()), "{plan:?}");
+        let taken = "10.42.0.0/24 at 192.0.2.2: pods of this node have addresses in 10.42.0.0/24";
+        assert_eq!(Vec::from_iter(plan.unreachable.values()), [taken]);
+        assert_eq!(fate(&plan, "192.0.2.0"), "plain", "the machine's own address");
+    }
+
+    #[test]
+    fn a_join_adds_routes_and_changes_none() {
+        let peers: Vec<Peer> = (10..=250).map(peer).collect();
+        let [before, after] = [&peers[1..], &peers[..]].map(|peers| plan(Stage::On, true, peers, &[]));
+        let all = |plan: &EncryptionPlan| -> AgentRoutes {
+            plan.routes.iter().chain(plan.pod_routes.iter().flatten()).map(|(key, route)| (*key, *route)).collect()
+        };
+        let (old, mut new) = (all(&before), all(&after));
+        assert!(old.iter().all(|(key, route)| new.remove(key) == Some(*route)));
+        assert_eq!((new.len(), before.ip_rules), (3, after.ip_rules));
+    }
+}

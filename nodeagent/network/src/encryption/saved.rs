@@ -1,0 +1,135 @@
+//! The node's knowledge of the cluster's network, and its file. With the file, a node that boots without an API server
+//! is encrypted and connected. A node without encryption has no file.
+
+use std::collections::BTreeSet;
+use std::io;
+use std::net::{IpAddr, Ipv4Addr};
+use std::path::{Path, PathBuf};
+
+use minipod_fs::replace::{Fsync, ReadableBy, replace};
+use minipod_fs::{FileError, file_error, ignore_absence};
+use serde::{Deserialize, Serialize};
+
+use super::{Peer, Stage};
+use crate::{Cidr, OtherNode};
+
+/// All that the node was told about the cluster's network.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub(crate) struct ClusterView {
+    pub(crate) stage: Stage,
+    /// Whether the node has been in the stage Sending since it got its device. Connections from that time may need it.
+    pub(crate) has_sent: bool,
+    /// The address that other nodes use for this node.
+    pub(crate) address: Option<IpAddr>,
+    pub(crate) is_behind_nat: bool,
+    /// The range of the cluster IPs.
+    pub(crate) service_cidr: Option<Cidr>,
+    /// `None` until an API server has named the other nodes. The existing plain routes stay until then.
+    pub(crate) nodes: Option<Vec<OtherNode>>,
+    pub(crate) peers: Vec<Peer>,
+    /// The nodes whose plain packets need the tunnel. An encrypted node cannot probe that, and needs it on its way back.
+    pub(crate) tunnelled: BTreeSet<Ipv4Addr>,
+}
+
+impl ClusterView {
+    pub(crate) fn nodes(&self) -> &[OtherNode] {
+        self.nodes.as_deref().unwrap_or_default()
+    }
+
+    /// An API server sends no peers in the stage Off, and none if it does not know stages. The former peers stay then.
+    pub(crate) fn set_nodes(&mut self, stage: Option<Stage>, nodes: &[OtherNode], peers: &[Peer]) {
+        if stage.is_some_and(|stage| stage != Stage::Off) {
+            self.peers = peers.to_vec();
+        } else if !self.peers.is_empty() {
+            let known: BTreeSet<_> = nodes.iter().map(|node| (node.pod_cidr, node.address)).collect();
+            self.peers.retain(|peer| known.contains(&(peer.pod_cidr, peer.address)));
+        }
+        self.stage = stage.unwrap_or(self.stage);
+        self.nodes = Some(nodes.to_vec());
+    }
+}
+
+/// The file with the [`ClusterView`].
+#[derive(Debug)]
+pub(super) struct ViewFile {
+    path: PathBuf,
+    /// `None`: there is no file.
+    content: Option<ClusterView>,
+}
+
+impl ViewFile {
+    /// A file that cannot be read counts as the stage On, because the node must not guess that it may send plain text.
+    pub(super) fn read(data_dir: &Path) -> Self {
+        let path = data_dir.join("encryption.json");
+        let content = match std::fs::read(&path).and_then(|bytes| Ok(serde_json::from_slice(&bytes)?)) {
+            Ok(view) => Some(view),
+            Err(error) if error.kind() == io::ErrorKind::NotFound => None,
+            Err(error) => {
+                tracing::error!(file = %path.display(), %error, "pods reach no other node until an API server answers");
+                Some(ClusterView { stage: Stage::On, ..ClusterView::default() })
+            }
+        };
+        Self { path, content }
+    }
+
+    pub(super) fn content(&self) -> Option<&ClusterView> {
+        self.content.as_ref()
+    }
+
+    /// Writes the file, if its content changes. `None` removes the file.
+    pub(super) fn write(&mut self, view: Option<&ClusterView>) -> Result<(), FileError> {
+        if view == self.content() {
+            return Ok(());
+        }
+        let written = match view {
+            Some(view) => serde_json::to_vec(view).map_err(io::Error::from).and_then(|bytes| {
+                replace(
+                    &self.path,
+                    &self.path.with_extension("draft"),
+                    &bytes,
+                    ReadableBy::Umask,
+                    Fsync::ContentAndName,
+                )
+            }),
+            None => ignore_absence(std::fs::remove_file(&self.path)),
+        };
+        written.map_err(file_error("write", &self.path))?;
+        self.content = view.cloned();
+        Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::encryption::plan::tests::{node_of, peer};
+
+    #[test]
+    fn an_api_server_without_stages_changes_neither_the_stage_nor_the_remaining_peers() {
+        let peers = [peer(1), peer(2)];
+        let nodes = peers.each_ref().map(node_of);
+        let mut view = ClusterView::default();
+        view.set_nodes(Some(Stage::On), &nodes, &peers);
+        view.set_nodes(None, &nodes[..1], &[]);
+        assert_eq!((view.stage, &view.peers[..]), (Stage::On, &peers[..1]));
+        view.set_nodes(Some(Stage::On), &nodes, &[]);
+        assert_eq!(view.peers, []);
+    }
+
+    #[test]
+    fn a_damaged_file_never_means_plain_text() {
+        let dir = tempfile::tempdir().expect("a directory");
+        let stored = || ViewFile::read(dir.path()).content;
+        let mut file = ViewFile::read(dir.path());
+        let view = ClusterView { stage: Stage::Prepared, peers: vec![peer(1)], ..ClusterView::default() };
+        file.write(Some(&view)).expect("written");
+        assert_eq!(stored(), Some(view));
+        for damaged in ["", "{}", "{\"stage\":"] {
+            std::fs::write(&file.path, damaged).expect("written");
+            assert_eq!(stored().map(|view| view.stage), Some(Stage::On), "{damaged:?}");
+        }
+        file.write(None).expect("removed");
+        assert_eq!(stored(), None);
+    }
+}

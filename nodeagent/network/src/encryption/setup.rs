@@ -1,0 +1,320 @@
+//! Makes the device, the routes and the routing rules of encryption, and removes them again.
+//!
+//! Back in the stage Off, connections to other nodes' addresses that began encrypted still need the device. So the
+//! device stays *frozen*, without probes and keep-alives, until it has been idle for some time.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::io;
+use std::net::{IpAddr, Ipv4Addr};
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use minipod_component_base::report::chain;
+
+use super::device::{self, Device};
+use super::ip_rules::{self, Tables};
+use super::keeper::PathKeeper;
+use super::paths::{PathReport, PathState};
+use super::peer::{HELPER_RANGE, OwnNode};
+use super::plan::{self, DeviceFacts, EncryptionPlan, PlanInputs};
+use super::saved::{ClusterView, ViewFile};
+use super::{NodeKey, PublicKey, Stage, link_settings, packet_rules};
+use crate::netlink::Netlink;
+use crate::requests::{PacketCounts, netlink_error, packet_counts};
+use crate::route_table::{self, AgentRoutes, NextHop, RouteKey};
+use crate::routes::LocalNode;
+use crate::{Cidr, NetConfig, NetError, firewall, machine_rules};
+
+/// The agent removes a frozen device that has carried no packet for this time.
+const FROZEN_IDLE_TIME: Duration = Duration::from_secs(600);
+/// How long pods cannot reach the address of a removed node. Its endpoints leave the Services in that time. The machine
+/// may go on as an API server, so the time is short.
+const DEPARTED_TIME: Duration = Duration::from_secs(120);
+
+/// The device with this node's key.
+#[derive(Debug)]
+struct OpenDevice {
+    device: Arc<Device>,
+    key: PublicKey,
+    keeper: Option<PathKeeper>,
+    /// For a frozen device: its counters, and the time since which they have not moved.
+    idle: Option<(PacketCounts, Instant)>,
+}
+
+/// The encryption of one node.
+#[derive(Debug)]
+pub(crate) struct Encryption {
+    file: ViewFile,
+    device: Option<OpenDevice>,
+    /// Whether the kernel may have a device, a route or a rule of encryption.
+    is_in_kernel: bool,
+    /// The addresses of removed nodes, each with the time at which this agent has noticed the removal.
+    departed: BTreeMap<Ipv4Addr, Instant>,
+    /// The first failure of the last update.
+    problem: Option<String>,
+}
+
+impl Encryption {
+    /// Changes nothing. Also returns the view that an earlier agent has saved.
+    pub(crate) fn open(netlink: &mut Netlink, config: &NetConfig) -> (Self, Option<ClusterView>) {
+        let file = ViewFile::read(&config.data_dir);
+        let saved = file.content().cloned();
+        // The rules are there without a file if somebody has emptied the data directory.
+        let is_in_kernel =
+            saved.is_some() || ip_rules::read(netlink, Tables::of(&config.bridge)).is_ok_and(|rules| !rules.is_empty());
+        (Self { file, device: None, is_in_kernel, departed: BTreeMap::new(), problem: None }, saved)
+    }
+
+    /// The first step of an update: saves the view, and makes or freezes the device. Returns whether the node needs the
+    /// routes and rules of encryption.
+    pub(crate) fn prepare_device(&mut self, netlink: &mut Netlink, config: &NetConfig, view: &mut ClusterView) -> bool {
+        self.problem = None;
+        view.has_sent |= view.stage >= Stage::Sending;
+        if view.stage == Stage::Off && !(view.has_sent && self.keep_frozen(netlink, config)) {
+            (self.device, view.has_sent, view.peers) = (None, false, Vec::new());
+            return false;
+        }
+        self.is_in_kernel = true;
+        if let Err(error) = self.file.write(Some(view)) {
+            // Outdated peers cost only connections after a boot. An outdated stage would cost secrecy.
+            if self.file.content().is_none_or(|saved| saved.stage < view.stage) {
+                self.note(chain(&error));
+            } else {
+                tracing::warn!(error = chain(&error), "after a boot, this node may not know all other nodes");
+            }
+        }
+        if view.stage != Stage::Off
+            && let Err(problem) = self.ensure_device(netlink, config)
+        {
+            self.note(problem);
+            // A device that has only failed to answer goes on with its work.
+            self.device.take_if(|open| packet_counts(netlink, open.device.name()).is_none());
+        }
+        true
+    }
+
+    fn ensure_device(&mut self, netlink: &mut Netlink, config: &NetConfig) -> Result<(), String> {
+        if config.pod_cidr.overlaps(HELPER_RANGE) {
+            return Err(format!("encryption needs the range {HELPER_RANGE}: give the cluster another --cluster-cidr"));
+        }
+        let key = NodeKey::load_or_create(&config.data_dir).map_err(|error| chain(&error))?;
+        let device = Device::ensure(&key, config.wireguard_port, &config.bridge).map_err(|error| error.to_string())?;
+        self.device.take_if(|open| open.device.index() != device.index());
+        link_settings::set_addresses(netlink, &device, config.pod_cidr).map_err(|error| chain(&error))?;
+        let new = OpenDevice { device: Arc::new(device), key: key.public(), keeper: None, idle: None };
+        let open = self.device.get_or_insert(new);
+        if open.keeper.is_none() {
+            let keeper = start_keeper(&open.device, config).map_err(|error| format!("probe the paths: {error}"))?;
+            (open.keeper, open.idle) = (Some(keeper), None);
+            // A repair reports this failure, and tries again.
+            let _ = machine_rules::add(machine_rules::for_encryption());
+        }
+        Ok(())
+    }
+
+    /// Freezes the device, if there is one. Returns whether it is still needed.
+    fn keep_frozen(&mut self, netlink: &mut Netlink, config: &NetConfig) -> bool {
+        self.device = self.device.take().or_else(|| {
+            let device = Arc::new(Device::find(&config.bridge).ok()??);
+            let key = NodeKey::load_or_create(&config.data_dir).ok()?.public();
+            Some(OpenDevice { keeper: start_keeper(&device, config).ok(), device, key, idle: None })
+        });
+        let Some(open) = &mut self.device else { return false };
+        if let Some(Err(error)) = open.keeper.take().map(PathKeeper::freeze) {
+            tracing::warn!(%error, "the WireGuard device may go on to send keep-alives");
+        }
+        let Some(counts) = packet_counts(netlink, open.device.name()) else { return false };
+        is_in_use(&mut open.idle, counts, Instant::now())
+    }
+
+    /// The second step: reads the kernel's state and decides. `None` if the node needs nothing of encryption.
+    pub(crate) fn plan(
+        &mut self,
+        netlink: &mut Netlink,
+        config: &NetConfig,
+        cluster_cidr: Option<Cidr>,
+        view: &ClusterView,
+        local: &LocalNode,
+    ) -> Result<Option<EncryptionPlan>, NetError> {
+        if view.stage == Stage::Off && self.device.is_none() {
+            return Ok(None);
+        }
+        let tables = Tables::of(&config.bridge);
+        let existing = route_table::read(netlink, |key| key.table == tables.nodes || key.is_of_pods())?;
+        let routed = existing.keys().filter(|key| key.table == tables.nodes).map(|key| key.destination.base);
+        let departed = still_departed(&mut self.departed, routed, view, Instant::now());
+        let paths = self.paths();
+        let own_ipv4 = view.address.filter(IpAddr::is_ipv4);
+        let plan = plan::decide(&PlanInputs {
+            config,
+            cluster_cidr,
+            view,
+            device: self.device.as_ref().map(|open| DeviceFacts {
+                name: open.device.name(),
+                index: open.device.index(),
+                own: OwnNode { key: open.key, pod_cidr: config.pod_cidr, cluster_cidr, address: view.address },
+            }),
+            addresses: &local.addresses,
+            private_address: own_ipv4.and_then(|public| link_settings::hop_to(netlink, public)?.source),
+            departed,
+            mtus: path_mtus(&paths, view, &existing),
+        });
+        if let Some(open) = &self.device
+            && let Err(error) = link_settings::set_mtu(netlink, &open.device, config, local, &plan.peers)
+        {
+            self.note(chain(&error));
+        }
+        Ok(Some(plan))
+    }
+
+    /// The last step, after the packet rules: gives the plan to the kernel. Without a plan, it removes everything.
+    ///
+    /// # Errors
+    /// An error of netlink.
+    pub(crate) fn apply(
+        &mut self,
+        netlink: &mut Netlink,
+        config: &NetConfig,
+        plan: Option<&EncryptionPlan>,
+        view: &ClusterView,
+        rules_error: Option<&io::Error>,
+    ) -> Result<(), NetError> {
+        let Some(plan) = plan else { return self.remove(netlink, &config.bridge) };
+        if let Some(error) = rules_error {
+            self.note(format!("make packet rules with nft: {error}"));
+        }
+        // Each part drops or encrypts packets by itself, so a failure of one must not keep the others out.
+        let tables = Tables::of(&config.bridge);
+        let own_routes = set_routes(netlink, &plan.routes, |key| tables.owns(key));
+        let rules = ip_rules::set(netlink, tables, &plan.ip_rules);
+        if let Some((keeper, own)) = self.device.as_ref().and_then(|open| open.keeper.as_ref()).zip(plan.own)
+            && let Err(error) = keeper.set_peers(own, view.is_behind_nat, &plan.peers)
+        {
+            self.note(error.to_string());
+        }
+        let pod_routes = plan.pod_routes.as_ref().map_or(Ok(()), |all| set_routes(netlink, all, RouteKey::is_of_pods));
+        if let Err(error) = own_routes.and(rules).and(pod_routes) {
+            self.note(chain(&error));
+        }
+        Ok(())
+    }
+
+    fn remove(&mut self, netlink: &mut Netlink, bridge: &str) -> Result<(), NetError> {
+        if !self.is_in_kernel {
+            return Ok(());
+        }
+        remove_from_kernel(netlink, bridge)?;
+        firewall::nft(&packet_rules::removal(&firewall::table_name(bridge))).map_err(NetError::Rules)?;
+        self.file.write(None)?;
+        self.is_in_kernel = false;
+        Ok(())
+    }
+
+    fn note(&mut self, problem: String) {
+        self.problem.get_or_insert(problem);
+    }
+
+    /// Why the node has not reached its stage.
+    pub(crate) fn problem(&self) -> Option<&str> {
+        self.problem.as_deref()
+    }
+
+    /// Empty without a device.
+    pub(crate) fn implementation(&self) -> &'static str {
+        self.device.as_ref().map_or("", |open| open.device.implementation().as_str())
+    }
+
+    /// The paths to all peers. A frozen device has none.
+    pub(crate) fn paths(&self) -> Vec<PathReport> {
+        self.device.as_ref().and_then(|open| open.keeper.as_ref()).map(PathKeeper::report).unwrap_or_default()
+    }
+}
+
+/// Removes the device, the routing rules, the routes that [`Tables::owns`], and the rules in the machine's chains.
+pub(crate) fn remove_from_kernel(netlink: &mut Netlink, bridge: &str) -> Result<(), NetError> {
+    let tables = Tables::of(bridge);
+    ip_rules::set(netlink, tables, &[])?;
+    device::remove(bridge).map_err(|e| netlink_error("remove the WireGuard device for", bridge, e))?;
+    if let Err(error) = machine_rules::remove(machine_rules::for_encryption()) {
+        tracing::debug!(%error, "the machine's rules for WireGuard are not removed");
+    }
+    route_table::remove(netlink, |key| tables.owns(key))
+}
+
+fn start_keeper(device: &Arc<Device>, config: &NetConfig) -> io::Result<PathKeeper> {
+    let changed = Arc::clone(&config.paths_changed);
+    PathKeeper::start(Arc::clone(device), config.pod_cidr, move || changed.notify_one())
+}
+
+fn set_routes(
+    netlink: &mut Netlink,
+    wanted: &AgentRoutes,
+    is_meant: impl Fn(&RouteKey) -> bool,
+) -> Result<(), NetError> {
+    let existing = route_table::read(netlink, is_meant)?;
+    let refused = route_table::change(netlink, &existing, wanted)?.into_iter().next();
+    refused.map_or(Ok(()), |(to, error)| Err(netlink_error("add the route to", &to.to_string(), error)))
+}
+
+/// Notes the counters of a frozen device. Returns whether they have moved within [`FROZEN_IDLE_TIME`].
+fn is_in_use(idle: &mut Option<(PacketCounts, Instant)>, counts: PacketCounts, now: Instant) -> bool {
+    idle.take_if(|(before, _)| *before != counts);
+    now < idle.get_or_insert((counts, now)).1 + FROZEN_IDLE_TIME
+}
+
+/// The addresses that have a route and have belonged to a node within [`DEPARTED_TIME`]. The routes are the record, so
+/// a restart of the agent forgets no address.
+fn still_departed(
+    departed: &mut BTreeMap<Ipv4Addr, Instant>,
+    routed: impl Iterator<Item = Ipv4Addr>,
+    view: &ClusterView,
+    now: Instant,
+) -> BTreeSet<Ipv4Addr> {
+    let present: BTreeSet<IpAddr> = view.nodes().iter().filter_map(|node| node.address).collect();
+    let gone = routed.filter(|ip| !present.contains(&IpAddr::V4(*ip)));
+    *departed = gone.map(|ip| (ip, departed.get(&ip).copied().unwrap_or(now))).collect();
+    departed.iter().filter(|(_, since)| now < **since + DEPARTED_TIME).map(|(ip, _)| *ip).collect()
+}
+
+/// The MTUs of the narrow paths. A new keeper knows none, so a route keeps its MTU until its path works.
+fn path_mtus<'a>(paths: &[PathReport], view: &'a ClusterView, existing: &AgentRoutes) -> BTreeMap<&'a str, u32> {
+    let working = paths.iter().filter(|path| path.state == PathState::Works);
+    let found: BTreeMap<&str, Option<u32>> = working.map(|path| (path.node.as_str(), path.mtu)).collect();
+    let mtus = view.peers.iter().filter_map(|peer| {
+        let route = existing.get(&RouteKey::of_pods(peer.pod_cidr));
+        let kept = route.filter(|route| matches!(route.next_hop, NextHop::Device { .. })).and_then(|route| route.mtu);
+        Some((peer.name.as_str(), found.get(peer.name.as_str()).copied().unwrap_or(kept)?))
+    });
+    mtus.collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::encryption::plan::tests::{node_of, peer};
+
+    #[test]
+    fn a_frozen_device_goes_after_ten_idle_minutes() {
+        let (start, mut idle) = (Instant::now(), None);
+        for (seconds, sent, want) in [(0, 5, true), (599, 5, true), (700, 6, true), (1_299, 6, true), (1_300, 6, false)]
+        {
+            let now = start + Duration::from_secs(seconds);
+            assert_eq!(is_in_use(&mut idle, PacketCounts { received: 1, sent }, now), want, "after {seconds} s");
+        }
+    }
+
+    #[test]
+    fn the_address_of_a_removed_node_stays_closed_for_two_minutes() {
+        let (start, mut departed) = (Instant::now(), BTreeMap::new());
+        let routed = [Ipv4Addr::new(192, 0, 2, 1)];
+        // The time, whether the node exists, and whether its address counts as departed.
+        for (seconds, exists, want) in
+            [(0, false, true), (100, true, false), (200, false, true), (319, false, true), (320, false, false)]
+        {
+            let nodes = Some(Vec::from_iter(exists.then(|| node_of(&peer(1)))));
+            let view = ClusterView { nodes, ..ClusterView::default() };
+            let closed = still_departed(&mut departed, routed.into_iter(), &view, start + Duration::from_secs(seconds));
+            assert_eq!(!closed.is_empty(), want, "after {seconds} s");
+        }
+    }
+}

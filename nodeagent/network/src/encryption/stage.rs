@@ -1,0 +1,60 @@
+//! The stages between a plain and an encrypted network, and a node's report of its own.
+
+use minipod_proto::v1::{EncryptionStage, NodePath};
+use serde::{Deserialize, Serialize};
+
+/// A stage between a plain and an encrypted pod network. Nodes in neighbouring stages reach each other.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub enum Stage {
+    /// The node sends and accepts plain packets.
+    #[default]
+    Off,
+    /// The node sends plain packets, and accepts encrypted ones too.
+    Prepared,
+    /// The node sends encrypted packets, and accepts plain ones too.
+    Sending,
+    /// The node sends and accepts only encrypted packets.
+    On,
+}
+
+impl Stage {
+    /// `None` if the API server has not named a stage.
+    #[must_use]
+    pub fn from_api(stage: EncryptionStage) -> Option<Self> {
+        match stage {
+            EncryptionStage::Unspecified => None,
+            EncryptionStage::Off => Some(Self::Off),
+            EncryptionStage::Prepared => Some(Self::Prepared),
+            EncryptionStage::Sending => Some(Self::Sending),
+            EncryptionStage::On => Some(Self::On),
+        }
+    }
+}
+
+impl From<Stage> for EncryptionStage {
+    fn from(stage: Stage) -> Self {
+        match stage {
+            Stage::Off => Self::Off,
+            Stage::Prepared => Self::Prepared,
+            Stage::Sending => Self::Sending,
+            Stage::On => Self::On,
+        }
+    }
+}
+
+/// A node's part in the network between the nodes.
+#[derive(Debug, Clone, Default, PartialEq)]
+pub struct EncryptionReport {
+    /// The stage that the node was told.
+    pub wanted: Stage,
+    /// The stage that the node has reached. It is [`Stage::Off`] while there is a problem.
+    pub stage: Stage,
+    /// Why the node has not reached `wanted`, with the remedy. From [`Stage::Sending`] on, such a node drops the packets
+    /// for other nodes.
+    pub problem: Option<String>,
+    /// "kernel" or "wireguard-go". Empty without a WireGuard device.
+    pub implementation: &'static str,
+    /// All paths that are broken, undecided, relayed or narrow, in that order. In [`Stage::Off`] these are plain paths,
+    /// and otherwise those of WireGuard.
+    pub paths: Vec<NodePath>,
+}

@@ -1,0 +1,246 @@
+//! Tests of the stage On: no plain packet leaves, and no plain or forged packet arrives.
+
+use super::*;
+use crate::encryption::device::{self, Device};
+use crate::{NAMESERVER, remove_from_machine};
+
+const ANY: Ipv4Addr = Ipv4Addr::UNSPECIFIED;
+
+/// One connection of each kind from `a` to `b`, with the sender that `b` sees in the stage On.
+fn connections(a: &Node, b: &Node, client: &Netns) -> Vec<(String, Connection, Ipv4Addr)> {
+    let (host, gateway) = (&a.machine.netns, a.config.pod_cidr.gateway());
+    let mut all = Vec::new();
+    for (number, address, to) in [(1, b.pod_ip, &b.pod), (2, b.address(), &b.machine.netns)] {
+        let direct = SocketAddrV4::new(address, BACKEND_PORT);
+        let cluster_ip = SocketAddrV4::new([10, 43, 0, number].into(), 80);
+        let node_port = SocketAddrV4::new([172, 16, 0, 1].into(), 30_000 + u16::from(number));
+        for (who, from, source, target, seen) in [
+            ("a pod", &a.pod, ANY, direct, a.pod_ip),
+            ("a pod", &a.pod, ANY, cluster_ip, a.pod_ip),
+            ("the bridge's address", host, gateway, direct, gateway),
+            ("the machine", host, ANY, cluster_ip, gateway),
+            ("the machine", host, ANY, node_port, gateway),
+            ("a client", client, ANY, node_port, gateway),
+        ] {
+            all.push((format!("{who} to {target}"), Connection::open_from(from, source, target, to), seen));
+        }
+    }
+    all
+}
+
+/// Sends the marker from `a` in all ways that need no answer.
+fn send_everywhere(a: &Node, b: &Node) {
+    for target in [b.pod_ip, b.address(), [10, 42, 77, 2].into(), [10, 43, 0, 1].into(), NAMESERVER] {
+        send(&a.pod, ANY, target, MARKER);
+        send(&a.machine.netns, a.config.pod_cidr.gateway(), target, MARKER);
+    }
+    for target in [b.pod_ip, [10, 43, 0, 1].into(), NAMESERVER] {
+        send(&a.machine.netns, ANY, target, MARKER);
+    }
+}
+
+#[test]
+fn no_marker_crosses_the_wire_whatever_happens_to_a_node() {
+    let mut internet = Internet::new();
+    let [mut a, b] = [1, 2].map(|number| Node::new(&mut internet, number, Uplink::Public));
+    let (client, capture) = (a.client(), Capture::start(&internet));
+    a.filter_reverse_paths_loosely();
+    a.serve(&[b.pod_ip, b.address()]);
+    tell_all(Stage::Off, &[&a, &b]);
+    for (what, connection, _) in connections(&a, &b, &client) {
+        capture.leaks(&a);
+        connection.carry(MARKER, &what);
+        assert!(!capture.leaks(&a).is_empty(), "the capture does not see {what}");
+    }
+
+    tell_all(Stage::On, &[&a, &b]);
+    capture.leaks(&a);
+    let open = connections(&a, &b, &client);
+    for (what, connection, seen) in &open {
+        connection.carry(MARKER, what);
+        assert_eq!(connection.sender(), *seen, "{what}");
+    }
+    send_everywhere(&a, &b);
+    capture.assert_clean(&a, "in the stage On");
+    let both_ways = |a: &Node, when: &str| {
+        for (from, to) in [(a, &b), (&b, a)] {
+            Connection::open(&from.pod, to.pod_ip, &to.pod).carry(MARKER, when);
+            Connection::open(&from.pod, to.address(), &to.machine.netns).carry(MARKER, when);
+        }
+        send_everywhere(a, &b);
+        capture.assert_clean(a, when);
+    };
+
+    let rules = ip(&a.machine.netns, "rule");
+    ip(&a.machine.netns, "rule del priority 1092\nrule del priority 1093\nrule del priority 1094");
+    send_everywhere(&a, &b);
+    capture.assert_clean(&a, "without routing rules");
+    a.machine.run(|| a.network.restore_routes()).expect("routes");
+    assert_eq!(ip(&a.machine.netns, "rule"), rules);
+
+    for node in [&a, &b] {
+        nft(&node.machine.netns, "flush ruleset\n");
+    }
+    for (what, connection, _) in &open {
+        for mut end in [&connection.client, &connection.server] {
+            end.write_all(MARKER).expect(what);
+        }
+    }
+    both_ways(&a, "without nftables");
+    drop(open);
+    a.repair();
+    b.repair();
+    both_ways(&a, "after a repair");
+
+    a.machine.run(|| device::remove(BRIDGE)).expect("removed");
+    nft(&a.machine.netns, "flush ruleset\n");
+    send_everywhere(&a, &b);
+    capture.assert_clean(&a, "without the device and without nftables");
+    a.repair();
+    both_ways(&a, "with a new device");
+
+    a.network.close();
+    a.machine.run(|| remove_from_machine(BRIDGE)).expect("an empty kernel");
+    assert_eq!(ip(&a.machine.netns, "rule").lines().count(), 3);
+    assert!(!ip(&a.machine.netns, "route show table all").contains("proto 109"));
+    a.reopen();
+    both_ways(&a, "after a boot");
+
+    a.tell(Stage::On, &[]);
+    nft(&a.machine.netns, "flush ruleset\n");
+    send_everywhere(&a, &b);
+    capture.assert_clean(&a, "after the removal of the other node");
+}
+
+/// Asserts that the packets of `forge` do not reach the pod of `to`. The packet of `control` follows them on the same
+/// way, and must be the first that arrives.
+#[track_caller]
+fn assert_dropped(to: &Node, forge: impl Fn(), control: impl Fn()) {
+    let socket = inside(&to.pod, || UdpSocket::bind((ANY, BACKEND_PORT))).expect("bind");
+    socket.set_read_timeout(Some(PATIENCE)).expect("a timeout");
+    forge();
+    control();
+    let mut data = [0; 64];
+    let (length, sender) = socket.recv_from(&mut data).expect("the control");
+    assert_eq!(String::from_utf8_lossy(&data[..length]), "control", "from {sender}");
+}
+
+#[test]
+fn plain_and_forged_packets_reach_no_pod() {
+    let mut internet = Internet::new();
+    let [a, b, c] = [1, 2, 3].map(|number| Node::new(&mut internet, number, Uplink::Public));
+    let (client, stranger) = (a.client(), Ipv4Addr::new(172, 16, 0, 2));
+    let mapping = crate::PortMapping { protocol: crate::Protocol::Udp, host_ip: None, host_port: 8080, port: 8080 };
+    a.machine.run(|| a.network.change_ports("pod", &[mapping])).expect("a hostPort");
+    ip(&client, &format!("addr add {}/32 dev eth0", b.pod_ip));
+    let forge = |data: &[u8]| {
+        send(&client, stranger, a.pod_ip, data);
+        send(&client, b.pod_ip, a.pod_ip, data);
+        send(&client, b.pod_ip, a.address(), data);
+    };
+    // The client learns the node's MAC address, and the stage Sending shows that the forged packets can arrive.
+    tell_all(Stage::Sending, &[&a, &b, &c]);
+    let socket = inside(&a.pod, || UdpSocket::bind((ANY, BACKEND_PORT))).expect("bind");
+    socket.set_read_timeout(Some(PATIENCE)).expect("a timeout");
+    forge(b"plain");
+    (0..3).for_each(|_| assert_eq!(socket.recv(&mut [0; 64]).expect("a plain packet"), 5));
+    drop(socket);
+    tell_all(Stage::On, &[&a, &b, &c]);
+    assert!(!ip(&a.machine.netns, "link").contains(&format!("{BRIDGE}-t")), "the tunnel is gone");
+    assert_dropped(&a, || forge(b"forged"), || send(&client, stranger, a.address(), b"control"));
+
+    // Node c has no rules of its own in the way, and sends in the name of the pod of b.
+    Connection::open(&c.pod, a.pod_ip, &a.pod).carry(MARKER, "a pod of c");
+    nft(&c.machine.netns, "flush ruleset\n");
+    ip(&c.machine.netns, &format!("addr add {}/32 dev lo", b.pod_ip));
+    let forge = || send(&c.machine.netns, b.pod_ip, a.pod_ip, b"forged");
+    assert_dropped(&a, forge, || send(&c.pod, ANY, a.pod_ip, b"control"));
+
+    // The machine of b is a client of the hostPort like any other, and gets its answer on the way that it came.
+    let socket = inside(&a.pod, || UdpSocket::bind((ANY, BACKEND_PORT))).expect("bind");
+    let asker = b.machine.run(|| UdpSocket::bind((ANY, 0))).expect("bind");
+    [&socket, &asker].map(|end| end.set_read_timeout(Some(PATIENCE)).expect("a timeout"));
+    let capture = Capture::start(&internet);
+    asker.send_to(b"question", (a.address(), BACKEND_PORT)).expect("sent");
+    socket.send_to(MARKER, socket.recv_from(&mut [0; 64]).expect("the question").1).expect("sent");
+    asker.recv(&mut [0; 64]).expect("the answer");
+    assert!(!capture.leaks(&a).is_empty());
+}
+
+/// The relay has the policies of ufw.
+#[test]
+fn a_node_without_ipv4_reaches_a_node_behind_one_to_one_nat_by_a_relay() {
+    let mut internet = Internet::new();
+    let mut relay = Node::new(&mut internet, 1, Uplink::Public);
+    let cloud = Node::new(&mut internet, 2, Uplink::OneToOneNat);
+    let modern = Node::new(&mut internet, 3, Uplink::Ipv6Only);
+    relay.peer.is_relay = true;
+    let all = [&relay, &cloud, &modern];
+    for node in [&relay, &modern] {
+        let lost = node.try_tell(Stage::Off, &all).expect_err("a plain network has no IPv6");
+        assert!(lost.contains("a node with an IPv6 address needs an encrypted network"), "{lost}");
+    }
+    for rule in ["-P FORWARD DROP", "-P INPUT DROP", "-A INPUT -p udp --dport 7657 -j ACCEPT"] {
+        let words: Vec<&str> = rule.split(' ').collect();
+        relay.machine.run(|| crate::programs::run("iptables", &words, "")).expect("iptables");
+    }
+    all.iter().for_each(|node| node.filter_reverse_paths_loosely());
+    let capture = Capture::start(&internet);
+    tell_all(Stage::On, &all);
+    for node in [&cloud, &modern] {
+        wait_until("a relayed path", || {
+            let paths = node.network.encryption().paths;
+            matches!(&paths[..], [only] if only.relay == "n1" && only.state() == State::Works)
+        });
+        assert_eq!(node.network.reachability(), Reachability::Complete);
+    }
+    let data = MARKER.repeat(3_000);
+    cloud.serve(&[modern.pod_ip]);
+    modern.serve(&[cloud.address()]);
+    let node_port = SocketAddrV4::new(cloud.address(), 30_001);
+    let cluster_ip = SocketAddrV4::new([10, 43, 0, 1].into(), 80);
+    for (what, connection) in [
+        ("pod to pod", Connection::open(&modern.pod, cloud.pod_ip, &cloud.pod)),
+        ("to the public address", Connection::open(&modern.pod, cloud.address(), &cloud.machine.netns)),
+        ("to a node port there", Connection::open_from(&modern.pod, ANY, node_port, &modern.pod)),
+        (
+            "the machine to a Service",
+            Connection::open_from(&modern.machine.netns, ANY, cluster_ip, &cloud.machine.netns),
+        ),
+    ] {
+        connection.carry(&data, what);
+    }
+    capture.assert_clean(&relay, "through a relay");
+
+    for node in [&relay, &cloud] {
+        nft(&node.machine.netns, "flush ruleset\n");
+    }
+    send(&modern.pod, ANY, cloud.address(), MARKER);
+    send(&cloud.machine.netns, cloud.config.pod_cidr.gateway(), modern.pod_ip, MARKER);
+    Connection::open(&modern.pod, cloud.pod_ip, &cloud.pod).carry(MARKER, "without nftables");
+    capture.assert_clean(&relay, "without nftables");
+}
+
+#[test]
+fn a_node_that_cannot_encrypt_says_why_and_sends_nothing() {
+    let mut internet = Internet::new();
+    let [a, b] = [1, 2].map(|number| Node::new(&mut internet, number, Uplink::Public));
+    tell_all(Stage::Off, &[&a, &b]);
+    a.serve(&[b.pod_ip]);
+    let other_program = a.machine.run(|| UdpSocket::bind((ANY, a.config.wireguard_port))).expect("the port");
+    let capture = Capture::start(&internet);
+    a.try_tell(Stage::On, &[&a, &b]).expect("no error of the routes");
+    let report = a.network.encryption();
+    assert_eq!((report.wanted, report.stage), (Stage::On, Stage::Off));
+    assert!(report.problem.is_some_and(|problem| problem.contains("UDP port 7657")));
+    assert!(matches!(a.network.reachability(), Reachability::Broken(why) if why.contains("cannot encrypt")));
+    send_everywhere(&a, &b);
+    capture.assert_clean(&a, "without a device");
+
+    drop(other_program);
+    b.tell(Stage::On, &[&a, &b]);
+    a.repair();
+    assert!(a.machine.run(|| Device::find(BRIDGE)).expect("the links").is_some());
+    Connection::open(&a.pod, b.pod_ip, &b.pod).carry(MARKER, "when the port is free");
+    capture.assert_clean(&a, "when the port is free");
+}

@@ -1,0 +1,166 @@
+//! Tests of the changes of a running node: of its stage, its pod CIDR and the MTU of its paths.
+
+use super::*;
+
+/// The links, routes and rules of a machine, without the numbers that differ between equal states.
+fn kernel_state(node: &Node) -> String {
+    let netns = &node.machine.netns;
+    let routes = ip(netns, "route show table all").lines().filter(|line| !line.contains(':')).collect::<String>();
+    let links = ip(netns, "link").lines().filter_map(|line| line.split(": ").nth(1)).collect::<String>();
+    [routes, links, ip(netns, "rule"), nft(netns, "list ruleset\n")].join("\n")
+}
+
+#[test]
+fn open_connections_survive_each_step_to_on_and_back() {
+    use Stage::{Off, On, Prepared, Sending};
+    let mut internet = Internet::new();
+    let a = Node::new(&mut internet, 1, Uplink::Public);
+    let b = Node::new(&mut internet, 2, Uplink::OneToOneNat);
+    let cloud = "chain forward { type filter hook forward priority 0; ip saddr 10.42.0.0/16 drop; }";
+    nft(&internet.netns, &format!("table ip cloud {{ {cloud}; }}\n"));
+    a.filter_reverse_paths_loosely();
+    a.serve(&[b.pod_ip, b.address()]);
+    let (client, data) = (a.client(), vec![7; 20_000]);
+    let node_port = |port| SocketAddrV4::new([172, 16, 0, 1].into(), port);
+    let any = Ipv4Addr::UNSPECIFIED;
+    let mut open = Vec::new();
+    tell_all(Off, &[&a, &b]);
+    for stage in [Prepared, Sending, On, Sending, Prepared, Off] {
+        if matches!(a.network.encryption().stage, Off | On) {
+            let cluster_ip = SocketAddrV4::new([10, 43, 0, 2].into(), 80);
+            open.extend([
+                Connection::open(&a.pod, b.pod_ip, &b.pod),
+                Connection::open(&a.pod, b.address(), &b.machine.netns),
+                Connection::open(&b.pod, a.address(), &a.machine.netns),
+                Connection::open_from(&client, any, node_port(30_001), &b.pod),
+                Connection::open_from(&client, any, node_port(30_002), &b.machine.netns),
+                Connection::open_from(&a.machine.netns, any, cluster_ip, &b.machine.netns),
+            ]);
+        }
+        for node in [&a, &b] {
+            node.tell(stage, &[&a, &b]);
+            for (number, connection) in open.iter().enumerate() {
+                connection.carry(&data, &format!("connection {number}, {} in {stage:?}", node.peer.name));
+            }
+        }
+    }
+    // A new connection is plain and has the node's address, although the frozen device is still there.
+    assert_ne!(a.network.encryption().implementation, "");
+    assert_eq!(Connection::open(&a.pod, b.address(), &b.machine.netns).sender(), a.address());
+}
+
+#[test]
+fn a_node_that_has_never_sent_leaves_nothing_in_the_stage_off() {
+    let mut internet = Internet::new();
+    let [a, b] = [1, 2].map(|number| Node::new(&mut internet, number, Uplink::Public));
+    a.tell(Stage::Off, &[&a, &b]);
+    let plain = kernel_state(&a);
+    let file = a.machine.dir().join("encryption.json");
+    assert!(!plain.contains("mpw") && !file.exists() && a.network.own_ports().0 == [7659], "{plain}");
+    a.tell(Stage::Prepared, &[&a, &b]);
+    assert!(kernel_state(&a).contains("mpw") && file.exists() && a.network.own_ports().0 == [7657, 7659]);
+    a.tell(Stage::Off, &[&a, &b]);
+    assert_eq!(kernel_state(&a), plain);
+    assert!(!file.exists());
+}
+
+/// Each change of a link, an address, a route or a rule makes the agent update its routes again.
+#[test]
+fn an_update_without_news_changes_nothing() {
+    let mut internet = Internet::new();
+    let a = Node::new(&mut internet, 1, Uplink::OneToOneNat);
+    let b = Node::new(&mut internet, 2, Uplink::Public);
+    for stage in [Stage::Prepared, Stage::Sending, Stage::On, Stage::Off] {
+        a.tell(stage, &[&a, &b]);
+        // The groups of IPv4 addresses, routes and rules.
+        let listen = || -> nix::Result<OwnedFd> {
+            let flags = SockFlag::SOCK_CLOEXEC | SockFlag::SOCK_NONBLOCK;
+            let events = socket::socket(AddressFamily::Netlink, SockType::Raw, flags, SockProtocol::NetlinkRoute)?;
+            socket::bind(events.as_raw_fd(), &socket::NetlinkAddr::new(0, 0x10 | 0x40 | 0x80)).map(|()| events)
+        };
+        let events = a.machine.run(listen).expect("a netlink socket");
+        a.repair();
+        assert!(socket::recv(events.as_raw_fd(), &mut [0; 64], MsgFlags::empty()).is_err(), "{stage:?}");
+    }
+}
+
+#[test]
+fn a_node_with_a_new_pod_cidr_stays_encrypted() {
+    let mut internet = Internet::new();
+    let [mut a, b] = [1, 2].map(|number| Node::new(&mut internet, number, Uplink::Public));
+    tell_all(Stage::On, &[&a, &b]);
+    a.machine.run(|| a.network.reconcile(Default::default)).expect("no pod");
+    (a.config.pod_cidr, a.peer.pod_cidr) = (range("10.42.9.0/24"), range("10.42.9.0/24"));
+    a.reopen();
+    b.tell(Stage::On, &[&a, &b]);
+    assert_eq!(Connection::open(&a.pod, b.address(), &b.machine.netns).sender(), a.pod_ip);
+    wait_until("the path works", || a.network.reachability() == Reachability::Complete);
+    let state = kernel_state(&a);
+    assert!(!state.contains("10.42.1.") && !state.contains("250.42.1."), "{state}");
+}
+
+#[test]
+fn two_agents_of_one_machine_reach_each_other_and_keep_their_own_rules() {
+    let mut internet = Internet::new();
+    let a = Node::new(&mut internet, 1, Uplink::Public);
+    let dir = tempfile::tempdir().expect("a directory");
+    let config = NetConfig {
+        bridge: "mptest1".to_owned(),
+        pod_cidr: range("10.42.2.0/24"),
+        data_dir: dir.path().to_owned(),
+        wireguard_port: 7658,
+        stage: Some(Stage::On),
+        ..a.config.clone()
+    };
+    let sibling = OtherNode { name: "n2".to_owned(), pod_cidr: config.pod_cidr, address: a.peer.address };
+    let (second, pod) = (a.machine.run(|| Network::open(config)).expect("a network"), netns());
+    // The test removes the second device before it judges, because wireguard-go would outlive a failure.
+    let outcome = thread::scope(|scope| {
+        let talk = || {
+            let pod_ip = second.attach("other-pod", &pod, &[]).expect("a pod").ip;
+            a.network.set_nodes(Some(Stage::On), &[sibling], &[]).expect("routes");
+            Connection::open(&a.pod, pod_ip, &pod).carry(MARKER, "to the other agent's pod");
+            kernel_state(&a)
+        };
+        scope.spawn(|| a.machine.run(talk)).join()
+    });
+    drop(second);
+    a.machine.run(|| crate::remove_from_machine("mptest1")).expect("removed");
+    assert_eq!(outcome.expect("the pods talk").matches("1093:").count(), 2);
+    assert_eq!(ip(&a.machine.netns, "rule").matches("1093:").count(), 1);
+}
+
+#[test]
+fn a_narrow_path_that_drops_fragments_carries_large_answers() {
+    let mut internet = Internet::new();
+    let [mut a, b] = [1, 2].map(|number| Node::new(&mut internet, number, Uplink::Public));
+    internet.narrow(&b.machine, 1_400);
+    let route = |node: &Node| ip(&node.machine.netns, "route show 10.42.2.0/24");
+    let data = vec![7; 300_000];
+    // The tunnel adds 36 bytes, and WireGuard 60 to a packet that it has padded to a multiple of 16.
+    for (stage, mtu) in [(Stage::Off, 1_364), (Stage::On, 1_328)] {
+        tell_all(stage, &[&a, &b]);
+        thread::scope(|scope| {
+            for node in [&a, &b] {
+                let is_found = || {
+                    node.network.probe_nodes().expect("probes");
+                    let paths = node.network.encryption().paths;
+                    let is_found = matches!(&paths[..], [only] if only.mtu == mtu && only.state() == State::Works);
+                    is_found && node.network.restore_routes().is_ok()
+                };
+                scope.spawn(move || node.machine.run(|| wait_until("the MTU is found", is_found)));
+            }
+        });
+        Connection::open(&a.pod, b.pod_ip, &b.pod).carry(&data, "pod to pod");
+        a.reopen();
+        a.tell(stage, &[&a, &b]);
+        assert!(route(&a).contains(&format!("mtu {mtu}")), "after a restart: {}", route(&a));
+    }
+    Connection::open(&a.pod, b.address(), &b.machine.netns).carry(&data, "to the node's address");
+
+    a.config.path_mtu = Some(1_300);
+    a.reopen();
+    a.tell(Stage::Sending, &[&a, &b]);
+    let links = ip(&a.machine.netns, "link");
+    assert!(links.contains("mtu 1220") && links.contains("mtu 1264"), "{links}");
+}

@@ -1,0 +1,130 @@
+//! The methods of [`Network`] that concern the other nodes: their routes, their encryption and their probes.
+
+use std::net::IpAddr;
+use std::sync::PoisonError;
+
+use super::{Network, ProbeOutcome, Shared};
+use crate::encryption::{EncryptionReport, Peer, Stage};
+use crate::nodes::{NodeRules, OtherNode, OtherNodes};
+use crate::{Cidr, NetError, NodeRoute, Reachability, echo, firewall};
+
+impl Network {
+    /// Sets the address that other nodes use for this node. It takes effect when the agent makes the routes the next
+    /// time.
+    pub fn set_node_ip(&self, node_ip: Option<IpAddr>) {
+        self.shared.with_others(|others| others.view.address = node_ip.or(others.view.address));
+    }
+
+    /// Sets whether other nodes reach this one only while it keeps sending to them. It takes effect when the agent
+    /// makes the routes the next time.
+    pub fn set_behind_nat(&self, is_behind_nat: bool) {
+        self.shared.with_others(|others| others.view.is_behind_nat = is_behind_nat);
+    }
+
+    /// Sets the cluster's stage and all other nodes, and makes exactly the routes to their pods. If one route fails,
+    /// the others are still made. `peers` has those nodes that can encrypt. Without a stage, the node keeps its stage,
+    /// and the peers that are still nodes.
+    ///
+    /// # Errors
+    /// [`NetError::Unreachable`] when the pods of some nodes cannot be reached; it names these nodes. Otherwise an
+    /// error of netlink or nft. A missing WireGuard is no error: [`Network::encryption`] reports it.
+    pub fn set_nodes(&self, stage: Option<Stage>, nodes: &[OtherNode], peers: &[Peer]) -> Result<(), NetError> {
+        self.shared.update_others(|others| others.view.set_nodes(stage, nodes, peers))
+    }
+
+    /// As [`Network::set_nodes`] without a stage, for nodes that are known only by their address.
+    ///
+    /// # Errors
+    /// As [`Network::set_nodes`].
+    pub fn set_routes(&self, nodes: &[NodeRoute]) -> Result<(), NetError> {
+        let nodes = nodes.iter().map(|node| OtherNode {
+            name: node.via.to_string(),
+            pod_cidr: node.pod_cidr,
+            address: Some(node.via.into()),
+        });
+        self.set_nodes(None, &nodes.collect::<Vec<_>>(), &[])
+    }
+
+    /// Sets the cluster's stage, and keeps the other nodes.
+    ///
+    /// # Errors
+    /// As [`Network::set_nodes`].
+    pub fn set_stage(&self, stage: Stage) -> Result<(), NetError> {
+        self.shared.update_others(|others| others.view.stage = stage)
+    }
+
+    /// Sets the range of the cluster IPs, if it is known.
+    pub(crate) fn set_service_cidr(&self, service_cidr: Option<Cidr>) {
+        let is_new = service_cidr.is_some()
+            && std::mem::replace(&mut self.shared.lock().service_cidr, service_cidr) != service_cidr;
+        if is_new && let Err(error) = self.shared.update_others(|others| others.view.service_cidr = service_cidr) {
+            tracing::debug!(%error, "the next repair makes the routes again");
+        }
+    }
+
+    /// Recreates missing routes, routing rules and devices, and gives each route the MTU of its path. The kernel
+    /// removes routes together with their link.
+    ///
+    /// # Errors
+    /// As [`Network::set_nodes`].
+    pub fn restore_routes(&self) -> Result<(), NetError> {
+        self.shared.update_others(|_| {})
+    }
+
+    /// Probes other nodes with echo requests over the pod network. Blocks for three seconds at most.
+    ///
+    /// # Errors
+    /// When the agent may not send echo requests.
+    pub fn probe_nodes(&self) -> Result<ProbeOutcome, NetError> {
+        let shared = &*self.shared;
+        let gateway = shared.config.pod_cidr.gateway();
+        // The echoes run without the lock.
+        let nodes = shared.with_others(OtherNodes::next_to_probe).unwrap_or_default();
+        let answers = echo::probe(gateway, &nodes).map_err(NetError::Probe)?;
+        let round = shared.with_others(|others| others.next_sizes(&shared.config.bridge, &answers)).unwrap_or_default();
+        let answered = echo::answered_sizes(gateway, &round.0).map_err(NetError::Probe)?;
+        let outcome = shared.with_others(|others| others.record(&shared.config, &answers, &round, &answered));
+        Ok(outcome.unwrap_or(ProbeOutcome { has_new_paths: false, is_undecided: false }))
+    }
+
+    /// Whether the pods of other nodes can be reached, according to the probes so far.
+    #[must_use]
+    pub fn reachability(&self) -> Reachability {
+        self.shared.with_others(|others| others.reachability(&self.shared.config)).unwrap_or(Reachability::Unknown)
+    }
+
+    /// The node's stage and its paths to other nodes.
+    #[must_use]
+    pub fn encryption(&self) -> EncryptionReport {
+        self.shared.with_others(|others| others.report()).unwrap_or_default()
+    }
+
+    /// Leaves the routes and the WireGuard device to the next network of this node, which has another pod CIDR. Call it
+    /// before that network opens. Later calls that concern other nodes do nothing.
+    pub fn close(&self) {
+        self.shared.others.lock().unwrap_or_else(PoisonError::into_inner).take();
+    }
+}
+
+impl Shared {
+    /// `None` if the network is closed.
+    fn with_others<T>(&self, work: impl FnOnce(&mut OtherNodes) -> T) -> Option<T> {
+        self.others.lock().unwrap_or_else(PoisonError::into_inner).as_mut().map(work)
+    }
+
+    /// Makes a change, and makes the kernel follow it. The lock of the pods is held only while nft runs.
+    pub(super) fn update_others(&self, change: impl FnOnce(&mut OtherNodes)) -> Result<(), NetError> {
+        let updated = self.with_others(|others| {
+            change(others);
+            let cluster_cidr = self.lock().cluster;
+            others.update(&self.config, cluster_cidr, |rules| self.load_rules(rules))
+        });
+        updated.unwrap_or(Ok(()))
+    }
+
+    fn load_rules(&self, rules: &NodeRules) -> std::io::Result<()> {
+        let mut state = self.lock();
+        state.node_rules = rules.clone();
+        firewall::apply(&self.config, &state.rules())
+    }
+}
