@@ -1,38 +1,100 @@
 //! Probes other nodes with ICMP echo requests (RFC 792). The kernels of the other nodes answer, so the version of the
 //! agent there does not matter.
 
-use std::collections::HashSet;
+use std::collections::{BTreeMap, HashSet};
 use std::io;
-use std::net::Ipv4Addr;
-use std::os::fd::{AsRawFd, OwnedFd};
+use std::net::{Ipv4Addr, SocketAddrV4};
+use std::os::fd::{AsFd, AsRawFd, BorrowedFd, OwnedFd};
 use std::time::{Duration, Instant};
 
 use nix::errno::Errno;
+use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
 use nix::sys::socket::{
     AddressFamily, MsgFlags, SockFlag, SockProtocol, SockType, SockaddrIn, bind, recvfrom, sendto, setsockopt, socket,
-    sockopt::ReceiveTimeout,
+    sockopt,
 };
-use nix::sys::time::{TimeVal, TimeValLike};
+use rustix::net::sockopt::{Ipv4PathMtuDiscovery, set_ip_mtu_discover};
 
+use super::path_mtu::SMALL_BYTES;
 use super::reachability::ProbeResult;
 use super::routes::NodeRoute;
 
 const ECHO_REQUEST: u8 = 8;
 const ECHO_REPLY: u8 = 0;
-/// The data of the agent's requests. This data distinguishes them from requests of other programs.
+const IP_HEADER_BYTES: usize = 20;
+/// The data of the agent's requests, repeated to the wanted size. This data distinguishes them from requests of other
+/// programs.
 const MARK: &[u8; 7] = b"minipod";
 /// Number of requests to each node. The first packet may be lost while the kernel looks for the node's MAC address.
 const ATTEMPTS: u32 = 3;
+/// Room for one round of the search for the MTU, with 64 nodes. The kernel takes memory only for waiting packets.
+const BUFFER_BYTES: usize = 2 << 20;
 
-/// How long the agent waits for answers, for all `ATTEMPTS` together. Nodes of a cluster are near each other, so an
-/// answer takes a few milliseconds.
+/// How long the agent waits for answers, for all `ATTEMPTS` together. An answer from another continent takes a third of
+/// that.
 const TIMEOUT: Duration = Duration::from_secs(1);
+
+/// The sizes of echoes for each address. A size is that of the whole IPv4 packet, in bytes.
+pub(super) type EchoSizes = BTreeMap<Ipv4Addr, Vec<u32>>;
+
+/// A socket for echoes that never blocks.
+#[derive(Debug)]
+pub(super) struct EchoSocket(OwnedFd);
+
+impl EchoSocket {
+    /// Opens a socket that sends from the address `from`.
+    ///
+    /// # Errors
+    /// When this machine does not have that address, or the agent may not open the socket.
+    pub(super) fn open(from: Ipv4Addr) -> io::Result<Self> {
+        let flags = SockFlag::SOCK_CLOEXEC | SockFlag::SOCK_NONBLOCK;
+        let socket = socket(AddressFamily::Inet, SockType::Raw, flags, SockProtocol::Icmp)?;
+        bind(socket.as_raw_fd(), &SockaddrIn::from(SocketAddrV4::new(from, 0)))?;
+        // A request leaves in one piece, also if the route has a smaller MTU. Otherwise that MTU could never rise.
+        set_ip_mtu_discover(&socket, Ipv4PathMtuDiscovery::PROBE)?;
+        // The kernel refuses this in a user namespace. The default sizes are enough for a small cluster.
+        let _ = setsockopt(&socket, sockopt::RcvBufForce, &BUFFER_BYTES);
+        let _ = setsockopt(&socket, sockopt::SndBufForce, &BUFFER_BYTES);
+        Ok(Self(socket))
+    }
+
+    /// Sends a request of `size` bytes.
+    pub(super) fn send(&self, to: Ipv4Addr, size: u32) {
+        let address = SockaddrIn::from(SocketAddrV4::new(to, 0));
+        if let Err(error) = sendto(self.0.as_raw_fd(), &request(size), &address, MsgFlags::empty()) {
+            // For example, there is no route. Then there is no answer either.
+            tracing::trace!(%to, %error, "no echo request was sent");
+        }
+    }
+
+    /// The sender and the size of the next answer that has come, if there is one.
+    pub(super) fn receive(&self) -> io::Result<Option<(Ipv4Addr, u32)>> {
+        // The kernel cuts a longer packet. Its header still has its size.
+        let mut packet = [0; 256];
+        loop {
+            match recvfrom::<SockaddrIn>(self.0.as_raw_fd(), &mut packet) {
+                Ok((length, Some(sender))) if is_our_answer(&packet[..length]) => {
+                    return Ok(Some((sender.ip(), u16::from_be_bytes([packet[2], packet[3]]).into())));
+                }
+                Ok(_) | Err(Errno::EINTR) => {}
+                Err(Errno::EAGAIN) => return Ok(None),
+                Err(error) => return Err(error.into()),
+            }
+        }
+    }
+}
+
+impl AsFd for EchoSocket {
+    fn as_fd(&self) -> BorrowedFd<'_> {
+        self.0.as_fd()
+    }
+}
 
 /// Probes each node at its address in the pod network, which is the gateway address of its pods. A node that does not
 /// answer there is probed at its ordinary address too. `from` is this node's address in the pod network.
 ///
 /// # Errors
-/// As [`answering_addresses`].
+/// As [`EchoSocket::open`].
 pub(super) fn probe(from: Ipv4Addr, nodes: &[NodeRoute]) -> io::Result<Vec<(NodeRoute, ProbeResult)>> {
     let answering_gateways = answering_addresses(from, &nodes.iter().map(|node| node.pod_cidr.gateway()).collect())?;
     let reached = |node: &NodeRoute| answering_gateways.contains(&node.pod_cidr.gateway());
@@ -46,67 +108,56 @@ pub(super) fn probe(from: Ipv4Addr, nodes: &[NodeRoute]) -> io::Result<Vec<(Node
     Ok(nodes.iter().map(|node| (*node, answer(node))).collect())
 }
 
-/// Sends requests from the address `from` to all addresses in `to`, and returns those that have answered. Blocks until
-/// all have answered, at most for [`TIMEOUT`].
+/// Sends small requests from the address `from` to all addresses in `to`, and returns those that have answered.
+fn answering_addresses(from: Ipv4Addr, to: &HashSet<Ipv4Addr>) -> io::Result<HashSet<Ipv4Addr>> {
+    Ok(answered_sizes(from, &to.iter().map(|ip| (*ip, vec![SMALL_BYTES])).collect())?.into_keys().collect())
+}
+
+/// Sends requests of these sizes from the address `from`, and returns the sizes of the answers. An address without any
+/// answer is left out. Blocks until all answers have come, at most for [`TIMEOUT`].
 ///
 /// # Errors
-/// When this machine does not have the address `from`, or the agent may not open the socket.
-fn answering_addresses(from: Ipv4Addr, to: &HashSet<Ipv4Addr>) -> io::Result<HashSet<Ipv4Addr>> {
-    if to.is_empty() {
-        return Ok(HashSet::new());
+/// As [`EchoSocket::open`].
+pub(super) fn answered_sizes(from: Ipv4Addr, to: &EchoSizes) -> io::Result<EchoSizes> {
+    let mut missing: HashSet<(Ipv4Addr, u32)> =
+        to.iter().flat_map(|(ip, sizes)| sizes.iter().map(|size| (*ip, *size))).collect();
+    let mut answered = EchoSizes::new();
+    if missing.is_empty() {
+        return Ok(answered);
     }
-    let socket = socket(AddressFamily::Inet, SockType::Raw, SockFlag::SOCK_CLOEXEC, SockProtocol::Icmp)?;
-    bind(socket.as_raw_fd(), &SockaddrIn::from(std::net::SocketAddrV4::new(from, 0)))?;
-    let mut answered = HashSet::new();
-    for sequence in 0..ATTEMPTS {
-        let missing: Vec<Ipv4Addr> = to.difference(&answered).copied().collect();
-        for &ip in &missing {
-            let address = SockaddrIn::from(std::net::SocketAddrV4::new(ip, 0));
-            let sent = sendto(socket.as_raw_fd(), &request(sequence), &address, MsgFlags::MSG_DONTWAIT);
-            if let Err(error) = sent {
-                // For example, there is no route. Then there is no answer either.
-                tracing::trace!(%ip, %error, "no echo request was sent");
-            }
+    let socket = EchoSocket::open(from)?;
+    for _ in 0..ATTEMPTS {
+        for (ip, size) in &missing {
+            socket.send(*ip, *size);
         }
-        receive(&socket, to, &mut answered, Instant::now() + TIMEOUT / ATTEMPTS)?;
-        if answered.len() == to.len() {
-            break;
+        let deadline = Instant::now() + TIMEOUT / ATTEMPTS;
+        while !missing.is_empty() && Instant::now() < deadline {
+            match socket.receive()? {
+                Some((ip, size)) if missing.remove(&(ip, size)) => answered.entry(ip).or_default().push(size),
+                Some(_) => {}
+                None => wait_for_input([socket.as_fd()], Some(deadline.saturating_duration_since(Instant::now())))?,
+            }
         }
     }
     Ok(answered)
 }
 
-/// Receives answers until all have come or the time `deadline` is reached.
-fn receive(
-    socket: &OwnedFd,
-    to: &HashSet<Ipv4Addr>,
-    answered: &mut HashSet<Ipv4Addr>,
-    deadline: Instant,
-) -> io::Result<()> {
-    let mut packet = [0; 256];
-    while answered.len() < to.len() {
-        let Some(left) = deadline.checked_duration_since(Instant::now()).filter(|left| !left.is_zero()) else { break };
-        let left = i64::try_from(left.as_micros()).unwrap_or(i64::MAX).max(1);
-        setsockopt(socket, ReceiveTimeout, &TimeVal::microseconds(left))?;
-        match recvfrom::<SockaddrIn>(socket.as_raw_fd(), &mut packet) {
-            Ok((length, Some(sender))) => {
-                if to.contains(&sender.ip()) && is_our_answer(&packet[..length]) {
-                    answered.insert(sender.ip());
-                }
-            }
-            Ok((_, None)) | Err(Errno::EINTR) => {}
-            Err(Errno::EAGAIN) => break,
-            Err(error) => return Err(error.into()),
-        }
+/// Waits until one of the files can be read, at most for `timeout`. It may return earlier.
+pub(super) fn wait_for_input<const N: usize>(files: [BorrowedFd<'_>; N], timeout: Option<Duration>) -> io::Result<()> {
+    // `poll` counts whole milliseconds. Rounding down would make the caller spin.
+    let timeout =
+        timeout.map(|time| PollTimeout::try_from(time.as_micros().div_ceil(1000)).unwrap_or(PollTimeout::MAX));
+    match poll(&mut files.map(|file| PollFd::new(file, PollFlags::POLLIN)), timeout.unwrap_or(PollTimeout::NONE)) {
+        Ok(_) | Err(Errno::EINTR) => Ok(()),
+        Err(error) => Err(error.into()),
     }
-    Ok(())
 }
 
-/// Makes a request: type, code, checksum, identifier, sequence number, data. All requests have the same identifier,
-/// because the agent distinguishes the answers by their sender.
-fn request(sequence: u32) -> Vec<u8> {
-    let mut packet = vec![ECHO_REQUEST, 0, 0, 0, MARK[0], MARK[1], 0, sequence.to_be_bytes()[3]];
-    packet.extend(MARK);
+/// Makes a request for a packet of `size` bytes: type, code, checksum, identifier, sequence number, data. All requests
+/// have the same identifier and number, because the agent distinguishes the answers by their sender and size.
+fn request(size: u32) -> Vec<u8> {
+    let mut packet = vec![ECHO_REQUEST, 0, 0, 0, MARK[0], MARK[1], 0, 0];
+    packet.extend(MARK.iter().cycle().take(size.max(SMALL_BYTES) as usize - IP_HEADER_BYTES - packet.len()));
     let sum = checksum(&packet).to_be_bytes();
     packet[2..4].copy_from_slice(&sum);
     packet
@@ -116,7 +167,7 @@ fn request(sequence: u32) -> Vec<u8> {
 fn is_our_answer(packet: &[u8]) -> bool {
     let header = packet.first().map_or(0, |first| usize::from(first & 0xf) * 4);
     let Some([kind, _, _, _, _, _, _, _, data @ ..]) = packet.get(header..) else { return false };
-    *kind == ECHO_REPLY && data == MARK
+    *kind == ECHO_REPLY && data.starts_with(MARK) && data.chunks(MARK.len()).all(|part| MARK.starts_with(part))
 }
 
 /// The Internet checksum (RFC 1071).
@@ -136,14 +187,15 @@ mod tests {
     #[test]
     fn only_answers_to_our_requests_count() {
         let mut header = vec![0x46; 24];
-        header.extend(request(1));
+        header.extend(request(SMALL_BYTES));
         assert!(!is_our_answer(&header), "a request");
         header[24] = ECHO_REPLY;
         assert!(is_our_answer(&header));
         header.push(0);
         assert!(!is_our_answer(&header), "of another program");
         // The checksum over a packet that contains its own checksum is 0.
-        assert_eq!(checksum(&request(2)), 0);
+        assert_eq!(checksum(&request(1_001)), 0);
+        assert_eq!([SMALL_BYTES, 1_420].map(|size| IP_HEADER_BYTES + request(size).len()), [35, 1_420]);
     }
 
     /// The seed is fixed, so that a failure can be repeated.

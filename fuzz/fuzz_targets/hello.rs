@@ -1,0 +1,16 @@
+//! Fuzzes the parser of the hellos between agents. No packet may make it panic, and a relay that passes a hello on must
+//! not change its meaning.
+#![no_main]
+
+// The parser is private, and its crate would bring the libraries for netlink along.
+#[path = "../../nodeagent/network/src/encryption/paths/hello.rs"]
+mod hello;
+
+use hello::Hello;
+use libfuzzer_sys::fuzz_target;
+
+fuzz_target!(|packet: &[u8]| {
+    if let Some(hello) = Hello::parse(packet) {
+        assert_eq!(Hello::parse(&hello.encode()), Some(hello));
+    }
+});

@@ -1,0 +1,84 @@
+//! Describes another node for WireGuard, and says which addresses belong to it.
+//!
+//! Each node has two *helper addresses* on its device. Its *link address* always belongs to its own key, so a packet
+//! from that address has come directly. Its *probe address* is in its *range set*, with the addresses of its pods and
+//! of the node. The range set belongs to the node's key or to that of a relay.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::{IpAddr, Ipv4Addr, SocketAddr};
+
+use serde::{Deserialize, Serialize};
+
+use super::key::PublicKey;
+use crate::Cidr;
+
+/// The range of all helper addresses. It is reserved (RFC 1112, section 4), so no network of a user has it.
+pub(crate) const HELPER_RANGE: Cidr = Cidr { base: Ipv4Addr::new(240, 0, 0, 0), prefix: 4 };
+
+/// Another node, as the API server describes it.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub struct Peer {
+    /// The name of the node.
+    pub name: String,
+    /// The addresses of the node's pods.
+    pub pod_cidr: Cidr,
+    /// The node's InternalIP.
+    pub address: Option<IpAddr>,
+    /// The node's public key.
+    pub key: PublicKey,
+    /// The addresses at which the node's WireGuard may be reached, the most likely first.
+    pub endpoints: Vec<SocketAddr>,
+    /// Whether an administrator lets the node pass on the packets of other nodes.
+    pub is_relay: bool,
+    /// Whether other nodes reach the node only while it keeps sending to them.
+    pub is_behind_nat: bool,
+}
+
+/// The facts about this node that decide which addresses its peers may have.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) struct OwnNode {
+    pub(crate) key: PublicKey,
+    pub(crate) pod_cidr: Cidr,
+    pub(crate) cluster_cidr: Option<Cidr>,
+    /// The node's InternalIP.
+    pub(crate) address: Option<IpAddr>,
+}
+
+/// The address between which the agents send hellos.
+pub(crate) fn link_address(pod_cidr: Cidr) -> Ipv4Addr {
+    pod_cidr.base | HELPER_RANGE.base
+}
+
+/// The address for echoes. They take the same path as the packets of pods.
+pub(crate) fn probe_address(pod_cidr: Cidr) -> Ipv4Addr {
+    link_address(pod_cidr) | Ipv4Addr::new(0, 0, 0, 1)
+}
+
+/// The InternalIP of each peer, in the order of `peers`, if it is in the peer's range set. A node chooses that address
+/// itself, so it must not get the packets of another node or of a pod by it. Two homes may also use the same address.
+pub(crate) fn carried_addresses(own: &OwnNode, peers: &[Peer]) -> Vec<Option<Ipv4Addr>> {
+    let mut holders: BTreeMap<IpAddr, u32> = BTreeMap::new();
+    for address in peers.iter().filter_map(|peer| peer.address).chain(own.address) {
+        *holders.entry(address).or_default() += 1;
+    }
+    // The cluster's range may be unknown, and a node may still have a range of a former cluster.
+    let pod_cidrs: BTreeSet<Cidr> =
+        peers.iter().map(|peer| peer.pod_cidr).chain([own.pod_cidr, HELPER_RANGE]).chain(own.cluster_cidr).collect();
+    let prefixes: BTreeSet<u8> = pod_cidrs.iter().map(|range| range.prefix).collect();
+    let carried = peers.iter().map(|peer| {
+        let Some(IpAddr::V4(ip)) = peer.address.filter(|address| holders[address] == 1) else { return None };
+        let is_taken = prefixes.iter().any(|prefix| pod_cidrs.contains(&Cidr::around(ip, *prefix)));
+        (!is_taken && !ip.is_loopback() && !ip.is_unspecified() && !ip.is_multicast()).then_some(ip)
+    });
+    carried.collect()
+}
+
+/// The range set of each peer, in the order of `peers`.
+pub(crate) fn range_sets(own: &OwnNode, peers: &[Peer]) -> Vec<BTreeSet<Cidr>> {
+    let sets = peers.iter().zip(carried_addresses(own, peers)).map(|(peer, address)| {
+        let single_addresses = address.into_iter().chain([probe_address(peer.pod_cidr)]);
+        single_addresses.map(|ip| Cidr::around(ip, 32)).chain([peer.pod_cidr]).collect()
+    });
+    sets.collect()
+}

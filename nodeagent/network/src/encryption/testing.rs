@@ -1,0 +1,227 @@
+//! Machines, routers with NAT and an "internet" between them, for tests. Each of them is a network namespace without a
+//! way out. The tests need root, `ip` (iproute2), `nft` (nftables), and `wireguard-go` if the kernel lacks WireGuard.
+//!
+//! Each *site* has a number S and one link, which its machines share. Its public addresses are in 198.18.S.0/24 and
+//! 2001:db8:S::/64. The machines of a site behind NAT have addresses in 192.168.S.0/24.
+
+use std::io::{Read as _, Write as _};
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, TcpListener, TcpStream};
+use std::os::fd::{AsFd as _, AsRawFd as _};
+use std::path::Path;
+use std::sync::Arc;
+use std::thread;
+use std::time::Duration;
+
+use super::device;
+use crate::programs::{find_program, run};
+use crate::tests::{BRIDGE, netns};
+use crate::{Cidr, Netns};
+
+/// The number of the first machine of a site, in the last byte of its addresses.
+const FIRST_HOST: u8 = 10;
+
+/// How a site is connected to the internet.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Uplink {
+    /// The machines have public IPv4 and IPv6 addresses.
+    Public,
+    Ipv6Only,
+    /// As in a cloud: the router gives all packets for the public address to the first machine.
+    OneToOneNat,
+    NatThatKeepsPorts,
+    NatWithRandomPorts,
+}
+
+/// The router between all sites.
+pub(crate) struct Internet {
+    /// The link to site S has the name `siteS`.
+    pub(crate) netns: Arc<Netns>,
+    sites: u8,
+    machines: u8,
+}
+
+/// A machine with the link `eth0` and a default route.
+pub(crate) struct Machine {
+    pub(crate) netns: Netns,
+    /// The machine's own address: an IPv4 address, if it has one.
+    pub(crate) address: IpAddr,
+    /// The addresses that the internet sees, IPv4 first.
+    pub(crate) public_addresses: Vec<IpAddr>,
+    pub(crate) uplink: Uplink,
+    site: u8,
+    /// The router of the site. It is the internet itself, unless the site is behind NAT.
+    router: Arc<Netns>,
+    dir: tempfile::TempDir,
+}
+
+impl Internet {
+    pub(crate) fn new() -> Self {
+        Self { netns: Arc::new(router()), sites: 0, machines: 0 }
+    }
+
+    /// Makes a new site with one machine.
+    pub(crate) fn machine(&mut self, uplink: Uplink) -> Machine {
+        self.sites += 1;
+        let site = self.sites;
+        add_link(&self.netns, site, &format!("198.18.{site}.1/24"));
+        let router = match uplink {
+            Uplink::Public | Uplink::Ipv6Only => Arc::clone(&self.netns),
+            _ => Arc::new(self.nat_router(site, uplink)),
+        };
+        self.connect(router, site, uplink, FIRST_HOST)
+    }
+
+    /// Makes another machine on the link of `machine`.
+    pub(crate) fn neighbour_of(&mut self, machine: &Machine) -> Machine {
+        self.connect(Arc::clone(&machine.router), machine.site, machine.uplink, FIRST_HOST + self.machines)
+    }
+
+    /// Drops the fragments and the packets above `bytes` from and to the site of `machine`, without a message. A later
+    /// call replaces the limit.
+    pub(crate) fn narrow(&self, machine: &Machine, bytes: u32) {
+        let site = machine.site;
+        let rules = ["iifname", "oifname"].map(|direction| {
+            let tests = [&format!("meta length > {bytes}"), "ip frag-off & 0x3fff != 0", "exthdr frag exists"];
+            tests.map(|test| format!("{direction} site{site} {test} drop\n")).concat()
+        });
+        let chain = format!("chain forward {{ type filter hook forward priority 0;\n{} }}", rules.concat());
+        let table = format!("table inet narrow{site}");
+        nft(&self.netns, &format!("{table}\ndelete {table}\n{table} {{\n{chain}\n}}\n"));
+    }
+
+    /// Drops all packets from and to the site of `machine`, without a message.
+    pub(crate) fn cut_off(&self, machine: &Machine) {
+        self.narrow(machine, 0);
+    }
+
+    fn nat_router(&mut self, site: u8, uplink: Uplink) -> Netns {
+        let nat = router();
+        self.wire(&self.netns, site, &nat);
+        ip(&nat, &format!("addr add 198.18.{site}.{FIRST_HOST}/24 dev eth0\nroute add default via 198.18.{site}.1"));
+        add_link(&nat, site, &format!("192.168.{site}.1/24"));
+        let flags = if uplink == Uplink::NatWithRandomPorts { "fully-random" } else { "" };
+        let inward = match uplink {
+            Uplink::OneToOneNat => format!("iifname eth0 dnat to 192.168.{site}.{FIRST_HOST}"),
+            _ => String::new(),
+        };
+        // A home router drops unasked packets before conntrack confirms them. Otherwise such a packet would take the
+        // port that the machine behind the router is about to use.
+        let rules = format!(
+            "table ip nat {{
+                chain inward {{ type nat hook prerouting priority dstnat; {inward}
+                }}
+                chain outward {{ type nat hook postrouting priority srcnat; oifname eth0 masquerade {flags}; }}
+                chain input {{ type filter hook input priority 0; iifname eth0 ct state new drop; }}
+            }}\n"
+        );
+        nft(&nat, &rules);
+        nat
+    }
+
+    fn connect(&mut self, router: Arc<Netns>, site: u8, uplink: Uplink, host: u8) -> Machine {
+        let netns = netns();
+        self.wire(&router, site, &netns);
+        self.machines += 1;
+        let ipv6 = IpAddr::from(Ipv6Addr::new(0x2001, 0xdb8, site.into(), 0, 0, 0, 0, host.into()));
+        let public = IpAddr::from([198, 18, site, host]);
+        let (own, public_addresses) = match uplink {
+            Uplink::Public => (vec![public, ipv6], vec![public, ipv6]),
+            Uplink::Ipv6Only => (vec![ipv6], vec![ipv6]),
+            _ => (vec![IpAddr::from([192, 168, site, host])], vec![IpAddr::from([198, 18, site, FIRST_HOST])]),
+        };
+        for address in &own {
+            let (prefix, flags, via) = match address {
+                IpAddr::V4(own) => (24, "", Cidr::around(*own, 24).gateway().to_string()),
+                IpAddr::V6(_) => (64, "nodad", format!("2001:db8:{site:x}::1")),
+            };
+            ip(&netns, &format!("addr add {address}/{prefix} dev eth0 {flags}\nroute add default via {via}"));
+        }
+        let dir = tempfile::tempdir().expect("a directory");
+        Machine { netns, address: own[0], public_addresses, uplink, site, router, dir }
+    }
+
+    /// Connects the `eth0` of `inside` to the link of a site. Each packet crosses the wire in its true size.
+    fn wire(&self, router: &Netns, site: u8, inside: &Netns) {
+        let (file, port) = (inside.as_fd().as_raw_fd(), format!("port{}", self.machines));
+        let far_end = format!("name eth0 gso_max_segs 1 netns /proc/{}/fd/{file}", std::process::id());
+        ip(router, &format!("link add {port} master site{site} up type veth peer {far_end}"));
+        ip(inside, "link set lo up\nlink set eth0 up");
+    }
+}
+
+impl Machine {
+    /// Runs `work` on the machine. Threads and processes that it starts stay there.
+    pub(crate) fn run<T: Send>(&self, work: impl FnOnce() -> T + Send) -> T {
+        self.netns.run(work).expect("enter the machine")
+    }
+
+    /// A directory for the agent's data.
+    pub(crate) fn dir(&self) -> &Path {
+        self.dir.path()
+    }
+
+    /// Gives the router of a site behind NAT another public address. The router forgets its connections.
+    pub(crate) fn renumber(&mut self) {
+        let (site, new) = (self.site, IpAddr::from([198, 18, self.site, 200]));
+        let commands = format!("addr add {new}/24 dev eth0\nroute add default via 198.18.{site}.1");
+        ip(&self.router, &format!("addr flush dev eth0\n{commands}"));
+        self.public_addresses = vec![new];
+    }
+}
+
+impl Drop for Machine {
+    /// wireguard-go keeps its namespace alive, and ends only with its device.
+    fn drop(&mut self) {
+        let _ = self.netns.run(|| device::remove(BRIDGE));
+    }
+}
+
+fn router() -> Netns {
+    let router = netns();
+    let settings = [("ipv4/ip_forward", "1"), ("ipv6/conf/all/forwarding", "1"), ("ipv6/conf/default/accept_dad", "0")];
+    for (name, value) in settings {
+        router.run(|| std::fs::write(format!("/proc/sys/net/{name}"), value)).expect("enter").expect(name);
+    }
+    router
+}
+
+fn add_link(router: &Netns, site: u8, address: &str) {
+    let addresses = format!("addr add {address} dev site{site}\naddr add 2001:db8:{site:x}::1/64 dev site{site}");
+    ip(router, &format!("link add site{site} address 02:00:00:00:00:{site:02x} up type bridge\n{addresses}"));
+}
+
+/// Runs commands of `ip`, one in each line.
+pub(crate) fn ip(netns: &Netns, commands: &str) -> String {
+    run_in(netns, "ip", &["-batch", "-"], &format!("{commands}\n"))
+}
+
+/// Runs a script of `nft`.
+pub(crate) fn nft(netns: &Netns, script: &str) -> String {
+    run_in(netns, "nft", &["-f", "-"], script)
+}
+
+fn run_in(netns: &Netns, name: &str, arguments: &[&str], input: &str) -> String {
+    let program = find_program(name).unwrap_or_else(|| panic!("the test needs the program {name}"));
+    netns.run(|| run(&program, arguments, input)).expect("enter").unwrap_or_else(|error| panic!("{input}: {error}"))
+}
+
+/// Sends `data` by TCP from one namespace to an address of another one, and back. Returns the client's address as the
+/// server sees it. TCP sends lost packets again, so the path may need some time to work.
+pub(crate) fn carry(from: &Netns, to: &Netns, address: Ipv4Addr, data: &[u8]) -> IpAddr {
+    const PATIENCE: Duration = Duration::from_secs(60);
+    let listener = to.run(|| TcpListener::bind((Ipv4Addr::UNSPECIFIED, 0))).expect("enter").expect("listen");
+    let target = (address, listener.local_addr().expect("a port").port()).into();
+    let client = from.run(|| TcpStream::connect_timeout(&target, PATIENCE)).expect("enter");
+    let client = client.unwrap_or_else(|error| panic!("connect to {target}: {error}"));
+    let (server, seen) = listener.accept().expect("accept");
+    for (mut sender, mut receiver) in [(&client, &server), (&server, &client)] {
+        sender.set_write_timeout(Some(PATIENCE)).and(receiver.set_read_timeout(Some(PATIENCE))).expect("timeouts");
+        let mut received = vec![0; data.len()];
+        thread::scope(|scope| {
+            scope.spawn(move || sender.write_all(data).expect("send"));
+            receiver.read_exact(&mut received).unwrap_or_else(|error| panic!("data from or to {target}: {error}"));
+        });
+        assert!(received == data, "the data from or to {target} has changed");
+    }
+    seen.ip()
+}
