@@ -60,8 +60,8 @@ struct Request {
 }
 
 impl PathKeeper {
-    /// Starts the thread in this thread's namespace. The device must have both helper addresses of `pod_cidr`. Its peers
-    /// stay untouched until [`PathKeeper::set_peers`].
+    /// Starts the thread in this thread's namespace. The device must have both helper addresses of `pod_cidr`. Its
+    /// peers stay untouched until [`PathKeeper::set_peers`].
     ///
     /// The thread calls `changed` when the report has changed or the device has failed. `changed` must not block.
     pub(crate) fn start(device: Arc<Device>, pod_cidr: Cidr, changed: impl Fn() + Send + 'static) -> io::Result<Self> {

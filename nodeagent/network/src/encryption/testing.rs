@@ -1,32 +1,31 @@
 //! Machines, routers with NAT and an "internet" between them, for tests. Each of them is a network namespace without a
 //! way out. The tests need root, `ip` (iproute2), `nft` (nftables), and `wireguard-go` if the kernel lacks WireGuard.
 //!
-//! Each *site* has a number S and one link, which its machines share. Its public addresses are in 198.18.S.0/24 and
-//! 2001:db8:S::/64. The machines of a site behind NAT have addresses in 192.168.S.0/24.
+//! Each *site* has a number S and one machine. Its public addresses are in 198.18.S.0/24 and
+//! 2001:db8:S::/64. A machine behind NAT has an address in 192.168.S.0/24.
 
 use std::io::{Read as _, Write as _};
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, TcpListener, TcpStream};
 use std::os::fd::{AsFd as _, AsRawFd as _};
 use std::path::Path;
-use std::sync::Arc;
 use std::thread;
 use std::time::Duration;
 
 use super::device;
+use crate::Netns;
 use crate::programs::{find_program, run};
 use crate::tests::{BRIDGE, netns};
-use crate::{Cidr, Netns};
 
-/// The number of the first machine of a site, in the last byte of its addresses.
-const FIRST_HOST: u8 = 10;
+/// The last byte of the addresses of a machine.
+const HOST: u8 = 10;
 
 /// How a site is connected to the internet.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Uplink {
-    /// The machines have public IPv4 and IPv6 addresses.
+    /// The machine has public IPv4 and IPv6 addresses.
     Public,
     Ipv6Only,
-    /// As in a cloud: the router gives all packets for the public address to the first machine.
+    /// As in a cloud: the router gives all packets for the public address to the machine.
     OneToOneNat,
     NatThatKeepsPorts,
     NatWithRandomPorts,
@@ -35,9 +34,8 @@ pub(crate) enum Uplink {
 /// The router between all sites.
 pub(crate) struct Internet {
     /// The link to site S has the name `siteS`.
-    pub(crate) netns: Arc<Netns>,
+    pub(crate) netns: Netns,
     sites: u8,
-    machines: u8,
 }
 
 /// A machine with the link `eth0` and a default route.
@@ -47,33 +45,37 @@ pub(crate) struct Machine {
     pub(crate) address: IpAddr,
     /// The addresses that the internet sees, IPv4 first.
     pub(crate) public_addresses: Vec<IpAddr>,
-    pub(crate) uplink: Uplink,
     site: u8,
-    /// The router of the site. It is the internet itself, unless the site is behind NAT.
-    router: Arc<Netns>,
+    /// The router of a site behind NAT.
+    nat: Option<Netns>,
     dir: tempfile::TempDir,
 }
 
 impl Internet {
     pub(crate) fn new() -> Self {
-        Self { netns: Arc::new(router()), sites: 0, machines: 0 }
+        Self { netns: router(), sites: 0 }
     }
 
-    /// Makes a new site with one machine.
+    /// Makes a new site with its machine.
     pub(crate) fn machine(&mut self, uplink: Uplink) -> Machine {
         self.sites += 1;
-        let site = self.sites;
-        add_link(&self.netns, site, &format!("198.18.{site}.1/24"));
-        let router = match uplink {
-            Uplink::Public | Uplink::Ipv6Only => Arc::clone(&self.netns),
-            _ => Arc::new(self.nat_router(site, uplink)),
+        let (site, netns) = (self.sites, netns());
+        let ipv6 = IpAddr::from(Ipv6Addr::new(0x2001, 0xdb8, site.into(), 0, 0, 0, 0, HOST.into()));
+        let public = IpAddr::from([198, 18, site, HOST]);
+        let (own, public_addresses) = match uplink {
+            Uplink::Public => (vec![public, ipv6], vec![public, ipv6]),
+            Uplink::Ipv6Only => (vec![ipv6], vec![ipv6]),
+            _ => (vec![IpAddr::from([192, 168, site, HOST])], vec![public]),
         };
-        self.connect(router, site, uplink, FIRST_HOST)
-    }
-
-    /// Makes another machine on the link of `machine`.
-    pub(crate) fn neighbour_of(&mut self, machine: &Machine) -> Machine {
-        self.connect(Arc::clone(&machine.router), machine.site, machine.uplink, FIRST_HOST + self.machines)
+        let nat = (own != public_addresses).then(|| nat_router(site, uplink));
+        if let Some(nat) = &nat {
+            wire(&self.netns, site, [198, 18], nat, &[public]);
+            wire(nat, site, [192, 168], &netns, &own);
+        } else {
+            wire(&self.netns, site, [198, 18], &netns, &own);
+        }
+        let dir = tempfile::tempdir().expect("a directory");
+        Machine { netns, address: own[0], public_addresses, site, nat, dir }
     }
 
     /// Drops the fragments and the packets above `bytes` from and to the site of `machine`, without a message. A later
@@ -93,60 +95,6 @@ impl Internet {
     pub(crate) fn cut_off(&self, machine: &Machine) {
         self.narrow(machine, 0);
     }
-
-    fn nat_router(&mut self, site: u8, uplink: Uplink) -> Netns {
-        let nat = router();
-        self.wire(&self.netns, site, &nat);
-        ip(&nat, &format!("addr add 198.18.{site}.{FIRST_HOST}/24 dev eth0\nroute add default via 198.18.{site}.1"));
-        add_link(&nat, site, &format!("192.168.{site}.1/24"));
-        let flags = if uplink == Uplink::NatWithRandomPorts { "fully-random" } else { "" };
-        let inward = match uplink {
-            Uplink::OneToOneNat => format!("iifname eth0 dnat to 192.168.{site}.{FIRST_HOST}"),
-            _ => String::new(),
-        };
-        // A home router drops unasked packets before conntrack confirms them. Otherwise such a packet would take the
-        // port that the machine behind the router is about to use.
-        let rules = format!(
-            "table ip nat {{
-                chain inward {{ type nat hook prerouting priority dstnat; {inward}
-                }}
-                chain outward {{ type nat hook postrouting priority srcnat; oifname eth0 masquerade {flags}; }}
-                chain input {{ type filter hook input priority 0; iifname eth0 ct state new drop; }}
-            }}\n"
-        );
-        nft(&nat, &rules);
-        nat
-    }
-
-    fn connect(&mut self, router: Arc<Netns>, site: u8, uplink: Uplink, host: u8) -> Machine {
-        let netns = netns();
-        self.wire(&router, site, &netns);
-        self.machines += 1;
-        let ipv6 = IpAddr::from(Ipv6Addr::new(0x2001, 0xdb8, site.into(), 0, 0, 0, 0, host.into()));
-        let public = IpAddr::from([198, 18, site, host]);
-        let (own, public_addresses) = match uplink {
-            Uplink::Public => (vec![public, ipv6], vec![public, ipv6]),
-            Uplink::Ipv6Only => (vec![ipv6], vec![ipv6]),
-            _ => (vec![IpAddr::from([192, 168, site, host])], vec![IpAddr::from([198, 18, site, FIRST_HOST])]),
-        };
-        for address in &own {
-            let (prefix, flags, via) = match address {
-                IpAddr::V4(own) => (24, "", Cidr::around(*own, 24).gateway().to_string()),
-                IpAddr::V6(_) => (64, "nodad", format!("2001:db8:{site:x}::1")),
-            };
-            ip(&netns, &format!("addr add {address}/{prefix} dev eth0 {flags}\nroute add default via {via}"));
-        }
-        let dir = tempfile::tempdir().expect("a directory");
-        Machine { netns, address: own[0], public_addresses, uplink, site, router, dir }
-    }
-
-    /// Connects the `eth0` of `inside` to the link of a site. Each packet crosses the wire in its true size.
-    fn wire(&self, router: &Netns, site: u8, inside: &Netns) {
-        let (file, port) = (inside.as_fd().as_raw_fd(), format!("port{}", self.machines));
-        let far_end = format!("name eth0 gso_max_segs 1 netns /proc/{}/fd/{file}", std::process::id());
-        ip(router, &format!("link add {port} master site{site} up type veth peer {far_end}"));
-        ip(inside, "link set lo up\nlink set eth0 up");
-    }
 }
 
 impl Machine {
@@ -164,7 +112,7 @@ impl Machine {
     pub(crate) fn renumber(&mut self) {
         let (site, new) = (self.site, IpAddr::from([198, 18, self.site, 200]));
         let commands = format!("addr add {new}/24 dev eth0\nroute add default via 198.18.{site}.1");
-        ip(&self.router, &format!("addr flush dev eth0\n{commands}"));
+        ip(self.nat.as_ref().expect("a site behind NAT"), &format!("addr flush dev eth0\n{commands}"));
         self.public_addresses = vec![new];
     }
 }
@@ -185,9 +133,39 @@ fn router() -> Netns {
     router
 }
 
-fn add_link(router: &Netns, site: u8, address: &str) {
-    let addresses = format!("addr add {address} dev site{site}\naddr add 2001:db8:{site:x}::1/64 dev site{site}");
-    ip(router, &format!("link add site{site} address 02:00:00:00:00:{site:02x} up type bridge\n{addresses}"));
+fn nat_router(site: u8, uplink: Uplink) -> Netns {
+    let nat = router();
+    let flags = if uplink == Uplink::NatWithRandomPorts { "fully-random" } else { "" };
+    let inward = match uplink {
+        Uplink::OneToOneNat => format!("iifname eth0 dnat to 192.168.{site}.{HOST}"),
+        _ => String::new(),
+    };
+    // A home router drops unasked packets before conntrack confirms them. Otherwise such a packet would take the
+    // port that the machine behind the router is about to use.
+    let rules = format!(
+        "table ip nat {{
+            chain inward {{ type nat hook prerouting priority dstnat; {inward}
+            }}
+            chain outward {{ type nat hook postrouting priority srcnat; oifname eth0 masquerade {flags}; }}
+            chain input {{ type filter hook input priority 0; iifname eth0 ct state new drop; }}
+        }}\n"
+    );
+    nft(&nat, &rules);
+    nat
+}
+
+/// Connects `inside` to a router, and gives it these addresses and default routes. `network` has the first two bytes of
+/// the link's IPv4 addresses. Each packet crosses the wire in its true size.
+fn wire(router: &Netns, site: u8, network: [u8; 2], inside: &Netns, addresses: &[IpAddr]) {
+    let (ipv4, ipv6) = (Ipv4Addr::new(network[0], network[1], site, 1), format!("2001:db8:{site:x}::1"));
+    let place = format!("/proc/{}/fd/{}", std::process::id(), inside.as_fd().as_raw_fd());
+    let link = format!("link add site{site} up type veth peer name eth0 gso_max_segs 1 netns {place}");
+    ip(router, &format!("{link}\naddr add {ipv4}/24 dev site{site}\naddr add {ipv6}/64 dev site{site} nodad"));
+    let settings = addresses.iter().map(|address| match address {
+        IpAddr::V4(_) => format!("addr add {address}/24 dev eth0\nroute add default via {ipv4}"),
+        IpAddr::V6(_) => format!("addr add {address}/64 dev eth0 nodad\nroute add default via {ipv6}"),
+    });
+    ip(inside, &format!("link set lo up\nlink set eth0 up\n{}", settings.collect::<Vec<_>>().join("\n")));
 }
 
 /// Runs commands of `ip`, one in each line.

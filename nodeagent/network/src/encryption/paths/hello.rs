@@ -1,8 +1,8 @@
 //! The format of the hellos by which two agents agree on a path. Another node chooses these bytes.
 //!
 //! A hello has the kind of its message (1 byte), a ticket (4), the kind of its leg (1), a link address (4), and an
-//! endpoint: an IPv6 or IPv4-mapped address (16) and a port (2). Numbers are big-endian, and an unused field is 0. Later
-//! releases may add kinds and append bytes.
+//! endpoint: an IPv6 or IPv4-mapped address (16) and a port (2). Numbers are big-endian, and an unused field is 0.
+//! Later releases may add kinds and append bytes.
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 

@@ -162,7 +162,7 @@ impl Paths {
         }
     }
 
-    /// Replaces the peers. `device` has the device's present peers. The actions also undo the changes of other programs.
+    /// Replaces the peers. `device` has the device's present peers. The actions also undo changes by other programs.
     pub(crate) fn set_peers(&mut self, now: Duration, own: &OwnFacts, peers: &[Peer], device: &[PeerState]) {
         let device = DevicePeers::new(device);
         let all = peers.iter().zip(range_sets(&own.node, peers)).zip(device.admits(&own.node, peers));

@@ -58,7 +58,7 @@ impl<'a> DevicePeers<'a> {
         admitted.collect()
     }
 
-    /// The changes that give the device exactly these pairs. A range that stays in the device is never without an owner.
+    /// The changes that give the device exactly these pairs. A range that stays is never without an owner.
     pub(super) fn changes_for(&self, pairs: &BTreeMap<Ipv4Addr, Pair>, surroundings: &Surroundings) -> Vec<PeerChange> {
         let mut owners = BTreeMap::new();
         for (address, pair) in pairs {
