@@ -134,7 +134,7 @@ pub struct ProbeOutcome {
 }
 
 /// The pod network of this node. Its methods may be called from any thread and are idempotent. They block: most of them
-/// for a few milliseconds, longer if they run `nft` or `iptables`, and [`Network::probe_nodes`] for up to three seconds.
+/// for a few milliseconds, longer if they run `nft` or `iptables`, and [`Network::probe_nodes`] for up to 3 s.
 #[derive(Debug)]
 pub struct Network {
     shared: Arc<Shared>,

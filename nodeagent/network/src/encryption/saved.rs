@@ -28,7 +28,7 @@ pub(crate) struct ClusterView {
     /// `None` until an API server has named the other nodes. The existing plain routes stay until then.
     pub(crate) nodes: Option<Vec<OtherNode>>,
     pub(crate) peers: Vec<Peer>,
-    /// The nodes whose plain packets need the tunnel. An encrypted node cannot probe that, and needs it on its way back.
+    /// The nodes whose plain packets need the tunnel. An encrypted node cannot probe that for its way back.
     pub(crate) tunnelled: BTreeSet<Ipv4Addr>,
 }
 

@@ -49,8 +49,8 @@ pub struct EncryptionReport {
     pub wanted: Stage,
     /// The stage that the node has reached. It is [`Stage::Off`] while there is a problem.
     pub stage: Stage,
-    /// Why the node has not reached `wanted`, with the remedy. From [`Stage::Sending`] on, such a node drops the packets
-    /// for other nodes.
+    /// Why the node has not reached `wanted`, with the remedy. From [`Stage::Sending`] on, such a node drops the
+    /// packets for other nodes.
     pub problem: Option<String>,
     /// "kernel" or "wireguard-go". Empty without a WireGuard device.
     pub implementation: &'static str,

@@ -159,7 +159,7 @@ fn plain_and_forged_packets_reach_no_pod() {
     // The machine of b is a client of the hostPort like any other, and gets its answer on the way that it came.
     let socket = inside(&a.pod, || UdpSocket::bind((ANY, BACKEND_PORT))).expect("bind");
     let asker = b.machine.run(|| UdpSocket::bind((ANY, 0))).expect("bind");
-    [&socket, &asker].map(|end| end.set_read_timeout(Some(PATIENCE)).expect("a timeout"));
+    socket.set_read_timeout(Some(PATIENCE)).and(asker.set_read_timeout(Some(PATIENCE))).expect("timeouts");
     let capture = Capture::start(&internet);
     asker.send_to(b"question", (a.address(), BACKEND_PORT)).expect("sent");
     socket.send_to(MARKER, socket.recv_from(&mut [0; 64]).expect("the question").1).expect("sent");
