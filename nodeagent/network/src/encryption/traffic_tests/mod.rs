@@ -164,6 +164,8 @@ impl Connection {
         socket::bind(client.as_raw_fd(), &SockaddrIn::from(SocketAddrV4::new(source, 0))).expect("bind");
         socket::connect(client.as_raw_fd(), &SockaddrIn::from(target)).unwrap_or_else(|e| panic!("to {target}: {e}"));
         let server = listener.accept().expect("accept").0;
+        // A child process that another thread starts just now has a copy of the socket, so closing it is not enough.
+        socket::shutdown(listener.as_raw_fd(), socket::Shutdown::Both).expect("the port is free again");
         // A closed socket must send nothing more, because a test's boot would not end it.
         for end in [&client, &server] {
             rustix::net::sockopt::set_socket_linger(end, Some(Duration::ZERO)).expect("an option");

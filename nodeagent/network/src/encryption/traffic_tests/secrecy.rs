@@ -112,12 +112,10 @@ fn no_marker_crosses_the_wire_whatever_happens_to_a_node() {
     capture.assert_clean(&a, "after the removal of the other node");
 }
 
-/// Asserts that the packets of `forge` do not reach the pod of `to`. The packet of `control` follows them on the same
+/// Asserts that the packets of `forge` do not reach the socket. The packet of `control` follows them on the same
 /// way, and must be the first that arrives.
 #[track_caller]
-fn assert_dropped(to: &Node, forge: impl Fn(), control: impl Fn()) {
-    let socket = inside(&to.pod, || UdpSocket::bind((ANY, BACKEND_PORT))).expect("bind");
-    socket.set_read_timeout(Some(PATIENCE)).expect("a timeout");
+fn assert_dropped(socket: &UdpSocket, forge: impl Fn(), control: impl Fn()) {
     forge();
     control();
     let mut data = [0; 64];
@@ -144,22 +142,20 @@ fn plain_and_forged_packets_reach_no_pod() {
     socket.set_read_timeout(Some(PATIENCE)).expect("a timeout");
     forge(b"plain");
     (0..3).for_each(|_| assert_eq!(socket.recv(&mut [0; 64]).expect("a plain packet"), 5));
-    drop(socket);
     tell_all(Stage::On, &[&a, &b, &c]);
     assert!(!ip(&a.machine.netns, "link").contains(&format!("{BRIDGE}-t")), "the tunnel is gone");
-    assert_dropped(&a, || forge(b"forged"), || send(&client, stranger, a.address(), b"control"));
+    assert_dropped(&socket, || forge(b"forged"), || send(&client, stranger, a.address(), b"control"));
 
     // Node c has no rules of its own in the way, and sends in the name of the pod of b.
     Connection::open(&c.pod, a.pod_ip, &a.pod).carry(MARKER, "a pod of c");
     nft(&c.machine.netns, "flush ruleset\n");
     ip(&c.machine.netns, &format!("addr add {}/32 dev lo", b.pod_ip));
     let forge = || send(&c.machine.netns, b.pod_ip, a.pod_ip, b"forged");
-    assert_dropped(&a, forge, || send(&c.pod, ANY, a.pod_ip, b"control"));
+    assert_dropped(&socket, forge, || send(&c.pod, ANY, a.pod_ip, b"control"));
 
     // The machine of b is a client of the hostPort like any other, and gets its answer on the way that it came.
-    let socket = inside(&a.pod, || UdpSocket::bind((ANY, BACKEND_PORT))).expect("bind");
     let asker = b.machine.run(|| UdpSocket::bind((ANY, 0))).expect("bind");
-    socket.set_read_timeout(Some(PATIENCE)).and(asker.set_read_timeout(Some(PATIENCE))).expect("timeouts");
+    asker.set_read_timeout(Some(PATIENCE)).expect("a timeout");
     let capture = Capture::start(&internet);
     asker.send_to(b"question", (a.address(), BACKEND_PORT)).expect("sent");
     socket.send_to(MARKER, socket.recv_from(&mut [0; 64]).expect("the question").1).expect("sent");
