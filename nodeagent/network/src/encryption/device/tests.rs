@@ -8,6 +8,8 @@ use std::thread;
 use std::time::Duration;
 
 use nix::sys::signal::{Signal, kill};
+use nix::sys::stat::utimes;
+use nix::sys::time::TimeVal;
 use nix::unistd::Pid;
 
 use super::uapi_answer::{UapiAnswer, UapiPeer, parse_answer};
@@ -276,6 +278,8 @@ fn wireguard_go_starts_again_and_leaves_nothing() {
 
     start();
     node.kill_wireguard_go();
+    let long_ago = TimeVal::new(0, 0);
+    utimes(&node.socket(), &long_ago, &long_ago).expect("the killed process has left its socket");
     node.remove();
     assert!(!node.socket().exists());
 }

@@ -55,11 +55,18 @@ pub(super) fn start(name: &str) -> io::Result<()> {
 pub(super) fn remove_stale_sockets() {
     for entry in fs::read_dir(SOCKET_DIR).into_iter().flatten().flatten() {
         let socket = entry.path();
-        if entry.file_name().to_string_lossy().starts_with(NAME_PREFIX) && nobody_listens(&socket) {
+        let is_ours = entry.file_name().to_string_lossy().starts_with(NAME_PREFIX);
+        if is_ours && nobody_listens(&socket) && is_old(&socket) {
             // A socket that stays does no harm: the program replaces it.
             let _ = fs::remove_file(socket);
         }
     }
+}
+
+/// A young socket may belong to a process that is starting in another namespace, and does not listen yet.
+fn is_old(socket: &Path) -> bool {
+    let made = fs::metadata(socket).and_then(|socket| socket.modified());
+    made.is_ok_and(|made| made.elapsed().is_ok_and(|age| age > PATIENCE))
 }
 
 fn nobody_listens(socket: &Path) -> bool {
