@@ -110,7 +110,9 @@ const NFS: Suite = suite("tests", "nfs", &["--ignored", "--nocapture"]);
 const POWER: &[Suite] = &[suite(NODEAGENT, "power_cut", &["--ignored", "--nocapture"])];
 
 /// The tests of encryption, on a kernel that has WireGuard. The ignored ones fail unless the kernel's device is used.
-const WIREGUARD: Suite = suite("nodeagent/network", LIBRARY, &["--include-ignored", "encryption::"]);
+/// The skipped ones are simulations without a device.
+const WIREGUARD: Suite =
+    suite("nodeagent/network", LIBRARY, &["--include-ignored", "encryption::", "--skip", "encryption::paths::"]);
 
 /// Runs the suites. With filters, only tests whose names contain one of them run. `--quick` runs `--selection`
 /// and the chaos test `--clock`. `--power` runs the test of power cuts, and `--nfs` that of NFS.

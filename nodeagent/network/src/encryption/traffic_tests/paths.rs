@@ -8,9 +8,9 @@ use minipod_proto::v1::node_path::State;
 
 use super::{Node, inside, tell_all};
 use crate::echo::answered_sizes;
-use crate::encryption::Stage;
 use crate::encryption::device::Device;
 use crate::encryption::testing::{Internet, Uplink, carry, ip, nft};
+use crate::encryption::{NodeKey, Stage};
 use crate::path_mtu::SMALL_BYTES;
 use crate::tests::{BRIDGE, wait_until};
 
@@ -32,6 +32,12 @@ fn home(internet: &mut Internet, number: u8, uplink: Uplink) -> Node {
     node.network.set_node_ip(Some(address));
     node.network.set_behind_nat(true);
     node
+}
+
+/// Where the kernel has WireGuard, this node then differs from the others.
+fn use_wireguard_go(node: &Node) {
+    let key = NodeKey::load_or_create(node.machine.dir()).expect("a key");
+    node.machine.run(|| Device::ensure_wireguard_go(&key, node.config.wireguard_port, BRIDGE)).expect("a device");
 }
 
 /// Connects two machines by a further link. Its addresses are their last endpoints.
@@ -81,6 +87,7 @@ fn each_pair_gets_its_best_path_and_carries_data() {
     let wall = "chain forward { type filter hook forward priority 0; iifname site2 oifname site3 drop; }";
     nft(&internet.netns, &format!("table ip wall {{\n{wall}\n}}\n"));
     let all = [&hub, &first_home, &second_home, &strict_home, &housemate, &ipv6, &cloud];
+    use_wireguard_go(&second_home);
     tell_all(Stage::On, &all);
 
     wait_for_path(&first_home, &second_home, "n1", 0);
