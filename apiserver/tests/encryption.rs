@@ -21,6 +21,7 @@ use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Code, Status, Streaming};
 
+use crate::sessions::until_event;
 use crate::support::{Cluster, PATIENCE, Server, config, delete, eventually, get, node, register};
 
 /// The node `nNUMBER` with a key of its own, as its agent describes it.
@@ -39,7 +40,12 @@ fn network(node: &mut Node) -> &mut NodeNetwork {
 }
 
 async fn set(server: &Server, stage: EncryptionStage) -> Result<(), Status> {
-    let request = SetEncryptionStageRequest { stage: stage.into(), ignores_absent_nodes: false };
+    set_from(server, Unspecified, stage).await
+}
+
+async fn set_from(server: &Server, present: EncryptionStage, stage: EncryptionStage) -> Result<(), Status> {
+    let request =
+        SetEncryptionStageRequest { stage: stage.into(), ignores_absent_nodes: false, present: present.into() };
     EncryptionClient::new(server.channel().await).set_stage(request).await.map(drop)
 }
 
@@ -77,15 +83,19 @@ impl Agent {
     /// Registers the node and opens its session. Returns the routes too, which must be the first message.
     async fn join(server: &Server, node: Node) -> (Agent, Routes) {
         register(server, node.clone()).await;
-        let (send, messages) = mpsc::channel(16);
-        let hello = AgentHello { node: node.name().into(), routes_version: Some(String::new()), ..Default::default() };
-        send.send(AgentMessage { message: Some(agent_message::Message::Hello(hello)) }).await.expect("room");
-        let session = server.nodes().await.session(ReceiverStream::new(messages)).await;
-        let mut agent = Agent { node, send, receive: session.expect("a session").into_inner() };
+        let mut agent = Agent::open(server, node).await;
         match agent.next().await.expect("a message") {
             server_message::Message::Routes(routes) => (agent, routes),
             other => panic!("{other:?} comes before the routes"),
         }
+    }
+
+    async fn open(server: &Server, node: Node) -> Agent {
+        let (send, messages) = mpsc::channel(16);
+        let hello = AgentHello { node: node.name().into(), routes_version: Some(String::new()), ..Default::default() };
+        send.send(AgentMessage { message: Some(agent_message::Message::Hello(hello)) }).await.expect("room");
+        let session = server.nodes().await.session(ReceiverStream::new(messages)).await;
+        Agent { node, send, receive: session.expect("a session").into_inner() }
     }
 
     async fn next(&mut self) -> Result<server_message::Message, Status> {
@@ -152,9 +162,14 @@ async fn the_cluster_takes_a_step_when_its_nodes_have_followed_the_last() {
     assert_eq!(register(&restarted, agent.node.clone()).await.encryption(), Sending);
     assert_eq!(Agent::join(&restarted, agent.node.clone()).await.1.encryption(), Sending);
     restarted.stop().await;
-    set(first, Prepared).await.expect("the way back");
+    assert_refused(set_from(first, Off, Prepared).await, Code::FailedPrecondition, "from the stage Off to Sending");
+    set_from(first, Sending, Prepared).await.expect("the way back");
+    set_from(first, Sending, Prepared).await.expect("a repeated call");
     set(first, Off).await.expect("the last step waits for no node");
     assert_eq!(stage(first).await, Off);
+    // The node still reports the stage Sending, as after the restore of an older store.
+    assert_eq!(register(first, agent.node).await.encryption(), Off);
+    assert!(until_event(first, "n1", "EncryptionOff").await.contains("minictl network encrypt"));
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -228,5 +243,7 @@ async fn a_node_registers_again_when_an_old_server_has_dropped_its_key() {
     store_of(&cluster).put(vec![write]).await.expect("written");
     set(server, Prepared).await.expect("the agent is not too old");
     assert_refused(agent.routes(|_| false).await.map(drop), Code::Unavailable, "register again");
+    let mut unregistered = Agent::open(server, agent.node.clone()).await;
+    assert_refused(unregistered.routes(|_| true).await.map(drop), Code::Unavailable, "register again");
     assert!(register(server, agent.node).await.node.expect("the node").network().is_some());
 }

@@ -23,9 +23,9 @@ use minipod_identity::{
 use minipod_proto::{
     Resource,
     v1::{
-        CanIRequest, CreateJoinTokenRequest, JoinRequest, RegisterRequest, SharedFilesRequest, WhoAmIRequest,
-        identities_client::IdentitiesClient, key_peers_client::KeyPeersClient, nodes_client::NodesClient,
-        objects_client::ObjectsClient,
+        CanIRequest, CreateJoinTokenRequest, EncryptionStage, JoinRequest, RegisterRequest, SetEncryptionStageRequest,
+        SharedFilesRequest, WhoAmIRequest, encryption_client::EncryptionClient, identities_client::IdentitiesClient,
+        key_peers_client::KeyPeersClient, nodes_client::NodesClient, objects_client::ObjectsClient,
     },
 };
 use tempfile::TempDir;
@@ -284,9 +284,26 @@ async fn a_token_for_a_machine_serves_only_an_api_server_and_a_client_that_knows
 }
 
 #[tokio::test]
+async fn an_old_api_server_cannot_join_an_encrypted_cluster() {
+    let secure = Secure::start().await;
+    let (for_server, for_node) = (secure.join_token("apiserver", 1).await, secure.join_token("node", 1).await);
+    let of_old_client =
+        |token: &JoinToken| JoinRequest { token: token.bootstrap.to_string(), dry_run: true, ..JoinRequest::default() };
+    let mut api = IdentitiesClient::new(secure.channel(&Credentials::none(secure.trust())));
+    api.join(of_old_client(&for_server)).await.expect("a plain cluster");
+    let on = SetEncryptionStageRequest { stage: EncryptionStage::On.into(), ..SetEncryptionStageRequest::default() };
+    EncryptionClient::new(secure.user("admin", MASTERS)).set_stage(on).await.expect("a cluster without nodes");
+    let refused = api.join(of_old_client(&for_server)).await.expect_err("it would drop the nodes' keys");
+    assert!(refused.message().contains("install the cluster's version"), "{refused}");
+    api.join(of_old_client(&for_node)).await.expect("the registration judges an agent");
+    daemon::examine(&for_server).await.expect("a client of this release");
+}
+
+#[tokio::test]
 async fn the_secure_port_takes_both_families_and_sees_plain_ipv4_addresses() {
     let secure = Secure::with_config(|config| {
         config.secure = Some(SecureListen { address: (Ipv6Addr::UNSPECIFIED, 0).into(), or_any_port: false });
+        config.serves_both_families = true;
         config.advertise = "[::1]:6443".to_owned();
     });
     let mut secure = secure.await;

@@ -188,7 +188,7 @@ async fn events_of(server: &Server, name: &str) -> Vec<(String, i32, String)> {
     of_node.collect()
 }
 
-async fn until_event(server: &Server, name: &str, reason: &str) -> String {
+pub async fn until_event(server: &Server, name: &str, reason: &str) -> String {
     eventually(&format!("event {reason} of node {name}"), || async {
         let events = events_of(server, name).await;
         let found =

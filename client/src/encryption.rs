@@ -19,18 +19,20 @@ impl Client {
         Ok(self.call(Operation::new("read", "the stage of encryption"), Retry::Always, call).await?.stage())
     }
 
-    /// Moves the cluster to a neighbouring stage, or a cluster without nodes to any stage. Naming the present stage
-    /// changes nothing. With `ignores_absent_nodes`, nodes that are out of contact need not have the present stage.
+    /// Moves the cluster from the stage `present` to a neighbouring `stage`, or a cluster without nodes to any stage. A
+    /// cluster that is in `stage` already stays there. With `ignores_absent_nodes`, nodes that are out of contact need
+    /// not have the present stage.
     ///
     /// # Errors
-    /// `Refused`, with the remedy, when the stage is no neighbour, a program of the cluster is too old, or a node has
-    /// not reached the present stage; and the errors that every call has.
+    /// `Refused`, with the remedy, when the cluster has left `present`, the stage is no neighbour, a program of the
+    /// cluster is too old, or a node has not reached the present stage; and the errors that every call has.
     pub async fn set_encryption_stage(
         &self,
+        present: EncryptionStage,
         stage: EncryptionStage,
         ignores_absent_nodes: bool,
     ) -> Result<(), ClientError> {
-        let request = SetEncryptionStageRequest { stage: stage.into(), ignores_absent_nodes };
+        let request = SetEncryptionStageRequest { stage: stage.into(), ignores_absent_nodes, present: present.into() };
         let call = |channel| async move { EncryptionClient::new(channel).set_stage(request).await };
         self.call(Operation::new("set", "the stage of encryption"), Retry::Always, call).await.map(drop)
     }

@@ -21,10 +21,12 @@ fn put_node(fake: &Fake, name: &str, ready: &str, other: &str) {
 }
 
 #[tokio::test]
-async fn an_old_api_server_has_a_plain_network() {
+async fn an_old_api_server_knows_no_stage() {
     let fake = fake().await;
     let status = minictl(&fake, &["network", "status"]).await;
-    assert!(ok(&status).starts_with("encryption: Off") && status.stdout.contains("<old agent>"), "{}", status.stdout);
+    let page = ok(&status);
+    assert!(page.starts_with("encryption: unknown") && page.contains("<old agent>"), "{page}");
+    assert!(status.stderr.contains("the cluster's stage is not known"), "{}", status.stderr);
     let encrypt = minictl(&fake, &["network", "encrypt"]).await;
     assert!(encrypt.code == Some(1) && encrypt.stderr.contains("minictl version"), "{}", encrypt.stderr);
 }

@@ -1,7 +1,7 @@
 //! The facts about the encrypted network between nodes that the API server, the agent and `minictl` share.
 
 use crate::{
-    Resource, node_loss,
+    Resource, features, node_loss,
     v1::{EncryptionStage, Node, NodeNetwork},
 };
 
@@ -52,6 +52,19 @@ impl Node {
     #[must_use]
     pub fn network(&self) -> Option<&NodeNetwork> {
         self.status().network.as_deref()
+    }
+
+    /// Whether the node's agent can encrypt. An API server of an earlier release drops `status.network` when it writes
+    /// a node, and keeps the features.
+    #[must_use]
+    pub fn can_encrypt(&self) -> bool {
+        self.network().is_some() || self.status().declared_features.iter().any(|name| name == features::ENCRYPTION)
+    }
+
+    /// Why the node cannot reach the cluster's stage, with the remedy.
+    #[must_use]
+    pub fn network_problem(&self) -> Option<&str> {
+        self.network().map(|network| network.problem.as_str()).filter(|problem| !problem.is_empty())
     }
 
     /// The stage that the node has reached. An agent that is too old to encrypt is in the stage Off.

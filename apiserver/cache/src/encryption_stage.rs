@@ -37,6 +37,6 @@ impl Cache {
 
     /// Waits until [`Cache::encryption_stage`] may have changed. Only one task may wait. Cancel safe.
     pub async fn encryption_stage_changed(&self) {
-        self.encryption_stage.notified().await;
+        self.network_stage.notified().await;
     }
 }

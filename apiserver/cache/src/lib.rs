@@ -192,7 +192,7 @@ pub struct Cache {
     /// See [`Cache::settings_changed`].
     settings: Notify,
     /// See [`Cache::encryption_stage_changed`].
-    encryption_stage: Notify,
+    network_stage: Notify,
     /// The newest revision of a list for which this server has given out a continue token.
     pub paged_revision: std::sync::atomic::AtomicI64,
     metrics: Metrics,
@@ -222,7 +222,7 @@ impl Cache {
             pending_writes: Arc::default(),
             encryption: Notify::new(),
             settings: Notify::new(),
-            encryption_stage: Notify::new(),
+            network_stage: Notify::new(),
             paged_revision: 0.into(),
             metrics,
         })
@@ -517,7 +517,7 @@ impl Cache {
         drop(state);
         self.encryption.notify_one();
         self.settings.notify_one();
-        self.encryption_stage.notify_one();
+        self.network_stage.notify_one();
         self.metrics.relists.increment();
         self.metrics.revision.set(revision);
         if !self.shows_the_past(revision) {
@@ -545,7 +545,7 @@ impl Cache {
         let stage = state.encryption_stage;
         let cut = state.apply(decoded, revision);
         if state.encryption_stage != stage {
-            self.encryption_stage.notify_one();
+            self.network_stage.notify_one();
         }
         drop(state);
         self.metrics.cut.add(cut);

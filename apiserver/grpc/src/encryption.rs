@@ -36,7 +36,7 @@ impl EncryptionApi {
             let problem = format!("stage: found {}: want 1 (Off), 2 (Prepared), 3 (Sending) or 4 (On)", request.stage);
             return Err(ApiError::Invalid(problem).into());
         }
-        stages::set(&self.0, request.stage(), request.ignores_absent_nodes).await?;
+        stages::set(&self.0, request).await?;
         Ok(Response::new(ClusterEncryption { stage: request.stage }))
     }
 }

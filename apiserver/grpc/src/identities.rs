@@ -11,10 +11,11 @@ use minipod_apiserver_auth::{
 };
 use minipod_apiserver_cache::{NodeIdentity, entry::CachedObject};
 use minipod_apiserver_members::Members;
+use minipod_apiserver_nodes::stages;
 use minipod_apiserver_pki::{Pki, PkiSlot};
 use minipod_apiserver_storage::{CommitOutcome, Guard, Item, KeyWrite, error::ApiError, keys};
 use minipod_apiserver_tunnels::{
-    servers::{second_addresses, secure_addresses, without_machine_tokens},
+    servers::{second_addresses, secure_addresses, without_encryption},
     sessions::Identity,
 };
 use minipod_apiserver_write::chain::WriteChain;
@@ -32,7 +33,7 @@ use minipod_proto::{
     accounts::{self, DEFAULT_LIFE_S, TokenSpec},
     v1::{
         CanIRequest, CanIResponse, CreateJoinTokenRequest, CreateJoinTokenResponse, CreateTokenRequest,
-        DeleteJoinTokenRequest, DeleteJoinTokenResponse, JoinRequest, JoinResponse, JoinTokenInfo,
+        DeleteJoinTokenRequest, DeleteJoinTokenResponse, EncryptionStage, JoinRequest, JoinResponse, JoinTokenInfo,
         ListJoinTokensRequest, ListJoinTokensResponse, Pod, PodTokenRequest, RenewRequest, ReviewTokenRequest,
         ReviewTokenResponse, Time, TokenResponse, WhoAmIRequest, WhoAmIResponse, identities_server,
     },
@@ -56,6 +57,8 @@ const KEY_TIMEOUT: Duration = Duration::from_secs(1);
 
 const MACHINE_NEEDS_UPGRADE: &str = "it is for a machine that is API server and node, which this minictl does not \
     know; install the cluster's version of minipod, or join twice, with tokens --for=apiserver and --for=node";
+const SERVER_NEEDS_UPGRADE: &str = "it is for an API server of a cluster that encrypts its network, and this minipod \
+    is too old for that; install the cluster's version of minipod";
 const MACHINE_NEEDS_MINICTL: &str = "it is for a machine that is API server and node; use it with `minictl join`, or \
     make one for a node: minictl token create";
 
@@ -103,6 +106,13 @@ impl IdentitiesApi {
         if daemon == Daemon::Machine && !request.knows_machine_tokens {
             return Err(refused(&MACHINE_NEEDS_UPGRADE));
         }
+        // An old API server would drop the keys of the nodes that it writes, and tell new nodes no stage.
+        if daemon == Daemon::ApiServer
+            && !request.knows_machine_tokens
+            && stages::read(&self.chain.registry.storage).await?.stage != EncryptionStage::Off
+        {
+            return Err(refused(&SERVER_NEEDS_UPGRADE));
+        }
         Ok(JoinResponse {
             daemon: daemon.name().to_owned(),
             no_member_reason: self.members.growth().err().unwrap_or_default().to_owned(),
@@ -130,7 +140,7 @@ impl IdentitiesApi {
             let mut writes = vec![KeyWrite::Put(key.clone(), record.encode_to_vec())];
             let certificate = match daemon {
                 Daemon::Scheduler => signing.for_daemon(SCHEDULER, "", YEAR)?,
-                // Only an agent sends a name, and an agent must not get the rights of an API server.
+                // Agents and schedulers send a name, and they must not get the rights of an API server.
                 Daemon::Machine if !request.name.is_empty() => return Err(refused(&MACHINE_NEEDS_MINICTL)),
                 Daemon::ApiServer | Daemon::Machine => signing.for_daemon("system:apiserver", MASTERS, YEAR)?,
                 Daemon::Node => {
@@ -300,7 +310,7 @@ impl IdentitiesApi {
             return Err(wrong(format!("uses: {uses}, want 0 to {MOST_USES}; 0 is one machine")));
         }
         if daemon == Daemon::Machine
-            && let Some(old) = without_machine_tokens(&self.chain.registry.cache)
+            && let Some(old) = without_encryption(&self.chain.registry.cache).first()
         {
             return Err(Status::failed_precondition(format!(
                 "the API server at {old} is too old for a token for a machine; upgrade it, or let the machine join \

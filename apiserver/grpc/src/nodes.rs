@@ -105,12 +105,14 @@ impl NodesApi {
         registered
     }
 
-    async fn register_node(&self, request: Request<RegisterRequest>) -> Result<Response<RegisterResponse>, Status> {
-        if let (Some(name), Some(given)) = (Caller::of(&request).user.node_name(), &request.get_ref().node) {
+    async fn register_node(&self, mut request: Request<RegisterRequest>) -> Result<Response<RegisterResponse>, Status> {
+        let user = Caller::of(&request).user;
+        if let (Some(name), Some(given)) = (user.node_name(), &mut request.get_mut().node) {
             let known = self.shared.registry.cache.get(Kind::Node, name);
             if let Some(refusal) = labels::refusal(known.as_ref().and_then(|entry| entry.object.as_node()), given) {
                 return Err(ApiError::Forbidden(refusal).into());
             }
+            labels::drop_reserved(given);
         }
         let source = request.extensions().get::<Peer>().and_then(|peer| peer.address).map(|address| address.ip());
         let registered = self.registrar.register(request.into_inner(), source).await?;

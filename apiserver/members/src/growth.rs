@@ -142,6 +142,8 @@ pub struct Seat {
     pub record: MemberRecord,
     /// The address of the port for other members.
     pub listen: SocketAddr,
+    /// See [`ip::listen`].
+    pub takes_both_families: bool,
     /// The URLs that the member publishes for clients. If the store has them, it knows that the member has run before.
     pub client_urls: Vec<String>,
     /// The member's certificates. [`Seat::take`] fills them in.
@@ -155,7 +157,7 @@ impl Seat {
     /// # Errors
     /// When one of these steps fails.
     pub async fn take(&self, cluster_key: &str) -> Result<TcpListener, GrowthError> {
-        let listener = ip::listen(self.listen);
+        let listener = ip::listen(self.listen, self.takes_both_families);
         let listener = listener.map_err(|source| GrowthError::Listen { address: self.listen, source })?;
         let host = host_and_port(&self.record.url).map_or("", |(host, _)| host);
         let issued = members::issue(cluster_key, host);

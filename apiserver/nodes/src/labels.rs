@@ -18,8 +18,29 @@ pub fn refusal(known: Option<&Node>, given: &Node) -> Option<String> {
     ))
 }
 
+/// Removes the reserved labels that a node has repeated. The stored Node has them already, unless an administrator has
+/// changed them after the check, and the registration must not undo that.
+pub fn drop_reserved(given: &mut Node) {
+    given.meta_mut().labels.retain(|key, _| !is_reserved(key));
+}
+
 /// Whether only an administrator may set the label with this key.
 pub(crate) fn is_reserved(key: &str) -> bool {
     let rest = key.split_once('/').and_then(|(domain, _)| domain.strip_suffix(RESERVED_DOMAIN));
     key == RELAY_LABEL || rest.is_some_and(|subdomain| subdomain.is_empty() || subdomain.ends_with('.'))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_registration_writes_no_reserved_label() {
+        let mut node = Node::default();
+        for key in [RELAY_LABEL, "node-restriction.kubernetes.io/zone", "disk"] {
+            node.meta_mut().labels.insert(key.to_owned(), "true".to_owned());
+        }
+        drop_reserved(&mut node);
+        assert_eq!(Vec::from_iter(node.meta().labels.keys().map(String::as_str)), ["disk"]);
+    }
 }

@@ -1,7 +1,7 @@
 //! Checks a node's claims in `status.network`, adds the facts that only the API server knows, and describes the node
 //! for the WireGuard of the others.
 
-use std::net::{IpAddr, SocketAddr};
+use std::net::{IpAddr, Ipv6Addr, SocketAddr};
 
 use minipod_apiserver_storage::{error::ApiError, keys};
 use minipod_proto::{
@@ -88,7 +88,6 @@ fn for_others(address: &str) -> Option<IpAddr> {
 
 /// Fills in the API server's fields of a node that registers from the address `source`. `known` is the stored node.
 pub(crate) fn note_registration(given: &mut Node, known: Option<&Node>, source: Option<IpAddr>, servers: &[String]) {
-    let source = source.map(|source| source.to_canonical());
     let is_local = source.is_some_and(control_plane::is_of_this_machine);
     let has_api_server = known.and_then(Node::network).is_some_and(|network| network.has_api_server)
         || (is_local && control_plane::names_this_machine(given, servers));
@@ -119,11 +118,17 @@ fn add_facts(status: &mut NodeStatus, facts: &NodeNetwork) {
     let Some(network) = status.network.as_deref_mut() else { return };
     network.registered_from.clone_from(&facts.registered_from);
     network.has_api_server = facts.has_api_server;
-    let is_own = network.addresses.contains(&facts.seen_address);
+    let is_own = network.addresses.iter().any(|own| is_same_machine(own, &facts.seen_address));
     network.seen_address = if is_own { String::new() } else { facts.seen_address.clone() };
     // A node that names its router's address says that the router passes packets on, as with 1:1 NAT.
     let is_named = status.addresses.iter().any(|named| named.address == network.seen_address);
     network.is_behind_nat |= !network.seen_address.is_empty() && !is_named;
+}
+
+/// A machine calls from a temporary IPv6 address (RFC 8981), and reports the lasting one of the same /64.
+fn is_same_machine(own: &str, seen: &str) -> bool {
+    let prefix = |address: &str| address.parse::<Ipv6Addr>().ok().map(|address| address.to_bits() >> 64);
+    own == seen || prefix(own).is_some_and(|own| Some(own) == prefix(seen))
 }
 
 /// The node as a peer of the others; `None` if it has no key.
@@ -172,12 +177,13 @@ mod tests {
         // The InternalIP, the machine's addresses, and the source; then the hosts of the endpoints.
         for (named, own, source, hosts, is_behind_nat) in [
             ("203.0.113.1", "203.0.113.1", "203.0.113.1", "203.0.113.1", false),
-            ("203.0.113.1", "203.0.113.1", "::ffff:203.0.113.1", "203.0.113.1", false),
+            ("2001:db8::1", "2001:db8::1", "2001:db8::7:7:7:7", "[2001:db8::1]", false),
+            ("fd00::1", "fd00::1", "2001:db8::9", "[2001:db8::9] [fd00::1]", true),
             ("203.0.113.1", "203.0.113.1 2001:db8::1", "2001:db8::1", "203.0.113.1 [2001:db8::1]", false),
             ("10.0.0.5", "10.0.0.5", "203.0.113.9", "203.0.113.9 10.0.0.5", true),
             ("203.0.113.9", "10.0.0.5", "203.0.113.9", "203.0.113.9 10.0.0.5", false),
             ("10.0.0.5", "10.0.0.5", "127.0.0.1", "10.0.0.5", false),
-            ("127.0.0.1", "", "::ffff:127.0.0.1", "", false),
+            ("127.0.0.1", "", "127.0.0.1", "", false),
         ] {
             let mut node = node(named, network(own));
             let reported = node.status().clone();

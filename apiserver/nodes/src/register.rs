@@ -17,7 +17,7 @@ use minipod_apiserver_write::{
 use minipod_proto::{
     Kind, Resource,
     conditions::{OTHER_CLUSTER, OUTSIDE_OF_RANGE, of_other_cluster},
-    v1::{Node, NodeStatus, Object, RegisterRequest, RegisterResponse, Time},
+    v1::{EncryptionStage, Node, NodeStatus, Object, RegisterRequest, RegisterResponse, Time},
 };
 
 use crate::{
@@ -92,6 +92,12 @@ impl Registrar {
             self.create_or_refresh(&name, &request, source, cluster.as_deref(), cidr).await?;
         let node = Node::try_from(node)
             .map_err(|_| ApiError::Unavailable("the store holds no node under the node's key".into()))?;
+        // A restored store may be older than the encryption. A node's word must not raise the cluster's stage.
+        if stage == EncryptionStage::Off && given.encryption_stage().sends_encrypted() && !is_of_other_cluster {
+            let message = "the node has encrypted its packets, and now follows the cluster's stage Off; to encrypt \
+                           again: minictl network encrypt";
+            self.chain.recorder.of_node(node.meta(), ("Warning", "EncryptionOff", message.to_owned()));
+        }
         let pod_cidr = node.spec().pod_cidr.clone();
         Ok(RegisterResponse {
             api_servers: None,

@@ -49,7 +49,7 @@ use tokio_stream::wrappers::ReceiverStream;
 use tonic::Status;
 
 use crate::{
-    RouteTables,
+    RouteTable, RouteTables,
     gateway::{AgentGateway, GatewayTables},
     lease::Renewals,
     moving_addresses::{self, AddressLists},
@@ -64,7 +64,7 @@ use crate::{
     routes::AgentRoutes,
     shutdown,
     sources::Sources,
-    stages, wakes,
+    wakes,
 };
 
 /// The messages to the agent.
@@ -356,6 +356,9 @@ impl Session<'_> {
         let current =
             route_tables.wait_for(|table| table.as_ref().is_some_and(|table| table.stage == cache.encryption_stage()));
         let table = current.await.ok().and_then(|table| table.clone())?;
+        if let Some(end) = self.end_for_lost_key(&table) {
+            return Some(end);
+        }
         self.send_all([routes.update(table, self.node)]).await?;
         // The first pods must find the names of Services, and their policies.
         if let (Some(rules), Some(policies)) = (&mut rules, &mut policies) {
@@ -436,8 +439,8 @@ impl Session<'_> {
                 biased;
                 Ok(()) = routes.changed() => {
                     let table = routes.borrow_and_update().clone()?;
-                    if table.lacks_peer(self.node) && self.has_lost_network() {
-                        return Some(Status::unavailable("the node's key was lost in the store: register again"));
+                    if let Some(end) = self.end_for_lost_key(&table) {
+                        return Some(end);
                     }
                     agent_routes.update(table, self.node)
                 }
@@ -457,11 +460,15 @@ impl Session<'_> {
         }
     }
 
-    /// Whether an API server of an earlier release has written the node, and so has dropped `status.network`.
-    fn has_lost_network(&self) -> bool {
-        let entry = self.shared.registry.cache.get(Kind::Node, self.node);
-        let has_lost = |node: &Node| node.network().is_none() && stages::can_encrypt(node);
-        entry.is_some_and(|entry| entry.object.as_node().is_some_and(has_lost))
+    /// The end of the session, if an API server of an earlier release has written the node, and so has dropped
+    /// `status.network`. Only a registration brings that field back.
+    fn end_for_lost_key(&self, table: &RouteTable) -> Option<Status> {
+        if !table.lacks_peer(self.node) {
+            return None;
+        }
+        let entry = self.shared.registry.cache.get(Kind::Node, self.node)?;
+        let has_lost = entry.object.as_node().is_some_and(|node| node.network().is_none() && node.can_encrypt());
+        has_lost.then(|| Status::unavailable("the node's key was lost in the store: register again"))
     }
 
     /// `None`: the stream has ended.

@@ -1,20 +1,18 @@
 //! Reads and changes the stage of the encryption between nodes. Only nodes in neighbouring stages reach each other, so
 //! the cluster takes a step only when all nodes have followed the last one.
 
-use std::{collections::BTreeMap, time::Duration};
+use std::collections::BTreeMap;
 
-use minipod_apiserver_cache::{Cache, StoredStage};
+use minipod_apiserver_cache::StoredStage;
 use minipod_apiserver_storage::{CommitOutcome, Guard, KeyWrite, Storage, error::ApiError, keys};
+use minipod_apiserver_tunnels::servers::without_encryption;
 use minipod_apiserver_write::registry::Registry;
 use minipod_proto::{
     Kind, Resource,
     encryption::is_absent,
-    features,
-    v1::{EncryptionStage, Node},
+    v1::{EncryptionStage, Node, SetEncryptionStageRequest},
 };
 
-/// An API server whose last summary is older than this does not run any more.
-const LONGEST_SILENCE: Duration = Duration::from_secs(20);
 /// Maximum number of nodes that a refusal names for one reason.
 const MAX_NAMED: usize = 5;
 
@@ -27,21 +25,28 @@ pub async fn read(storage: &Storage) -> Result<StoredStage, ApiError> {
     Ok(item.map(|item| StoredStage::decode(&item.value, item.revision)).unwrap_or_default())
 }
 
-/// Moves the cluster to the stage `wanted`.
+/// Moves the cluster to the stage of the request.
 ///
 /// # Errors
-/// When the cluster is not ready for that step, or the store cannot be written.
-pub async fn set(registry: &Registry, wanted: EncryptionStage, ignores_absent_nodes: bool) -> Result<(), ApiError> {
+/// When the cluster has left the stage that the caller has read, is not ready for that step, or the store cannot be
+/// written.
+pub async fn set(registry: &Registry, request: SetEncryptionStageRequest) -> Result<(), ApiError> {
+    let (expected, wanted) = (request.present(), request.stage());
     loop {
         registry.catch_up().await?;
         let StoredStage { stage: present, revision } = registry.cache.encryption_stage();
         if present == wanted {
             return Ok(());
         }
+        if expected != EncryptionStage::Unspecified && expected != present {
+            let [expected, present] = [expected, present].map(EncryptionStage::name);
+            let refusal = format!("another command has moved the cluster from the stage {expected} to {present}");
+            return Err(ApiError::Precondition(refusal));
+        }
         let entries = registry.cache.all(Kind::Node);
         let nodes: Vec<&Node> = entries.iter().filter_map(|entry| entry.object.as_node()).collect();
-        let step = StageStep { present, wanted, ignores_absent_nodes };
-        if let Some(refusal) = step.refusal(&nodes, &old_servers(&registry.cache)) {
+        let step = StageStep { present, wanted, ignores_absent_nodes: request.ignores_absent_nodes };
+        if let Some(refusal) = step.refusal(&nodes, &without_encryption(&registry.cache)) {
             return Err(ApiError::Precondition(refusal));
         }
         let write = KeyWrite::Put(keys::ENCRYPTION_STAGE.into(), wanted.name().into());
@@ -51,16 +56,6 @@ pub async fn set(registry: &Registry, wanted: EncryptionStage, ignores_absent_no
             return Ok(());
         }
     }
-}
-
-/// The addresses of the running API servers that know no stages.
-fn old_servers(cache: &Cache) -> Vec<String> {
-    let replicas = cache.replicas().into_values();
-    let old = replicas.filter(|seen| !seen.knows_encryption && seen.at.elapsed() < LONGEST_SILENCE);
-    let mut addresses: Vec<String> =
-        old.map(|seen| if seen.secure.is_empty() { seen.address } else { seen.secure }).collect();
-    addresses.sort();
-    addresses
 }
 
 /// A change of the stage that an administrator asks for.
@@ -83,7 +78,10 @@ impl StageStep {
         let is_upwards = self.wanted > self.present.max(EncryptionStage::Off);
         if is_upwards {
             reasons.extend(old_servers.iter().map(|server| {
-                format!("the API server at {server} is too old to encrypt: upgrade it, or stop it and wait 20 s")
+                format!(
+                    "the API server at {server} is too old to encrypt: upgrade it, or remove it: minictl node remove \
+                     NAME"
+                )
             }));
             reasons.extend(shared_key(nodes));
         }
@@ -101,10 +99,9 @@ impl StageStep {
     /// Why this node keeps the cluster from taking the step.
     fn obstacle(self, node: &Node, is_upwards: bool) -> Option<String> {
         let (name, reached) = (node.name(), node.encryption_stage());
-        let is_too_old = is_upwards && !can_encrypt(node);
+        let is_too_old = is_upwards && !node.can_encrypt();
         // On the way back, a node that has never reached the present stage is ahead of the others.
         let lags = if is_upwards { reached < self.present } else { reached > self.present };
-        let problem = node.network().map(|network| network.problem.as_str()).filter(|problem| !problem.is_empty());
         let present = self.present.name();
         if !is_too_old && !lags {
             None
@@ -115,17 +112,12 @@ impl StageStep {
             ))
         } else if is_too_old {
             Some(format!("the agent of node {name} is too old to encrypt: upgrade it, or delete the node"))
-        } else if let Some(problem) = problem {
+        } else if let Some(problem) = node.network_problem() {
             Some(format!("node {name} cannot reach the stage {present}: {problem}"))
         } else {
             Some(format!("node {name} is in the stage {}, and has not reached {present} yet: wait", reached.name()))
         }
     }
-}
-
-/// An API server of an earlier release drops `status.network` when it writes a node, and keeps the features.
-pub(crate) fn can_encrypt(node: &Node) -> bool {
-    node.network().is_some() || node.status().declared_features.iter().any(|name| name == features::ENCRYPTION)
 }
 
 /// Names the first two nodes with the same key. A plain cluster accepts them, such as a machine with a new name.
@@ -140,9 +132,12 @@ fn shared_key(nodes: &[&Node]) -> Option<String> {
 
 #[cfg(test)]
 mod tests {
-    use minipod_proto::v1::{
-        EncryptionStage::{Off, On, Prepared, Sending, Unspecified},
-        NodeNetwork, Time,
+    use minipod_proto::{
+        features,
+        v1::{
+            EncryptionStage::{Off, On, Prepared, Sending, Unspecified},
+            NodeNetwork, Time,
+        },
     };
 
     use super::*;

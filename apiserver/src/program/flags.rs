@@ -103,7 +103,8 @@ pub struct Args {
     /// a free one.
     #[arg(long, env = "MINIPOD_SECURE_LISTEN", value_parser = port)]
     secure_listen: Option<Port>,
-    /// Without --listen and --secure-listen, listen at all IPv6 addresses too.
+    /// Serve IPv4 and IPv6. Without --listen and --secure-listen, the server listens at [::]. A port at [::] takes both
+    /// families, and tokens name an address of each.
     #[arg(long, env = "MINIPOD_IPV6")]
     ipv6: bool,
     /// PEM file with the certificate of the cluster's CA. Without this flag, the first API server makes a CA in the
@@ -126,7 +127,7 @@ pub struct Args {
     tls_san: Vec<String>,
     /// The address at which clients and other API servers reach this server, if it is not the listen address:
     /// HOST:PORT.
-    #[arg(long, env = "MINIPOD_ADVERTISE", default_value = "", value_parser = advertised)]
+    #[arg(long, env = "MINIPOD_ADVERTISE", default_value = "")]
     advertise: String,
     /// Write the port of the API to this file when the server listens.
     #[arg(long, env = "MINIPOD_PORT_FILE")]
@@ -180,6 +181,7 @@ impl Args {
             }),
             listen: self.plain(),
             secure: self.secure(),
+            serves_both_families: self.ipv6,
             pki: self.pki(),
             advertise: self.advertise.clone(),
             metrics_listen: self.metrics_listen,
@@ -327,14 +329,6 @@ fn address(text: &str) -> Result<SocketAddr, String> {
     })
 }
 
-/// Without brackets, the last group of an IPv6 address would count as the port.
-fn advertised(text: &str) -> Result<String, String> {
-    if text.matches(':').count() > 1 && text.parse::<SocketAddr>().is_err() {
-        return Err(format!("{text:?} is not HOST:PORT; write it like 192.0.2.1:6443 or [2001:db8::1]:6443"));
-    }
-    Ok(text.to_owned())
-}
-
 fn quota(text: &str) -> Result<u64, String> {
     let wrong = || format!("{text:?} is no size; write it like 512Mi, 2Gi or 8Gi, 0 for no limit");
     let quantity: Quantity = text.parse().map_err(|_| wrong())?;
@@ -401,16 +395,6 @@ mod tests {
             let words = std::iter::once("minipod-apiserver").chain(flags.split_whitespace());
             let secure = Args::try_parse_from(words).expect(flags).secure().expect("a secure port");
             assert_eq!(secure.address.to_string(), address);
-        }
-    }
-
-    #[test]
-    fn an_advertised_ipv6_address_needs_brackets_and_a_port() {
-        for good in ["", "api-1:6443", "192.0.2.1:6443", "[2001:db8::1]:6443"] {
-            assert_eq!(advertised(good).as_deref(), Ok(good));
-        }
-        for bad in ["2001:db8::1", "2001:db8::1:6443", "[2001:db8::1]", "https://api-1:6443"] {
-            assert!(advertised(bad).expect_err(bad).contains("[2001:db8::1]:6443"), "{bad}");
         }
     }
 

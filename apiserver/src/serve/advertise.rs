@@ -18,9 +18,16 @@ pub fn identity(
     plain: Option<SocketAddr>,
     bound: Option<SocketAddr>,
 ) -> Result<(Identity, Option<PeerTls>), StartError> {
+    if is_ambiguous(&config.advertise) {
+        tracing::warn!(
+            advertise = config.advertise,
+            "--advertise is not HOST:PORT; write it like 192.0.2.1:6443 or [2001:db8::1]:6443"
+        );
+    }
     let of_machine = ip::default_addresses();
     let secure = bound.map(|bound| secure_address(&config.advertise, bound, &of_machine)).unwrap_or_default();
-    let second = bound.and_then(|bound| second_address(&secure, bound, &of_machine)).unwrap_or_default();
+    let for_both = bound.filter(|_| config.serves_both_families);
+    let second = for_both.and_then(|bound| second_address(&secure, bound, &of_machine)).unwrap_or_default();
     let address = match plain {
         _ if !config.advertise.is_empty() => config.advertise.clone(),
         Some(plain) => plain.to_string(),
@@ -51,6 +58,12 @@ pub fn identity(
         return Ok((named(format!("http://{address}")), None));
     }
     Ok((named(format!("https://{secure}")), None))
+}
+
+/// Without brackets, the last group of an IPv6 address counts as the port. Earlier releases have started with any text,
+/// so this is no error.
+fn is_ambiguous(advertise: &str) -> bool {
+    advertise.matches(':').count() > 1 && advertise.parse::<SocketAddr>().is_err()
 }
 
 /// The address at which others reach the secure port: the host of `--advertise`, or else an address of this machine.
@@ -84,6 +97,16 @@ fn second_address(first: &str, bound: SocketAddr, of_machine: &[IpAddr]) -> Opti
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn an_advertised_ipv6_address_needs_brackets_and_a_port() {
+        for good in ["", "api-1:6443", "192.0.2.1:6443", "[2001:db8::1]:6443"] {
+            assert!(!is_ambiguous(good), "{good}");
+        }
+        for bad in ["2001:db8::1", "2001:db8::1:6443", "[2001:db8::1]", "https://api-1:6443"] {
+            assert!(is_ambiguous(bad), "{bad}");
+        }
+    }
 
     #[test]
     fn a_server_names_an_address_of_each_family_that_it_listens_to() {

@@ -115,6 +115,9 @@ pub struct Config {
     pub listen: Option<(SocketAddr, PlainRule)>,
     /// The secure port; `None`: there is none.
     pub secure: Option<SecureListen>,
+    /// Whether the ports at `::` take IPv4 and IPv6, and the server names an address of each. Otherwise the kernel's
+    /// `net.ipv6.bindv6only` decides, and the server names one address.
+    pub serves_both_families: bool,
     /// The cluster's CA and this server's certificate.
     pub pki: pki::Settings,
     /// The address at which clients and other API servers reach this server; empty: the listen address.

@@ -22,13 +22,25 @@ const AS_ONLY_SERVER: &str = "nodes that know no other API server cannot reach i
 /// flag `--advertise`.
 pub(super) fn new_host(url: &str, advertise: &str) -> Option<String> {
     let (host, _) = host_and_port(url)?;
-    let advertised = advertise.rsplit_once(':').map(|(host, _)| host.trim_matches(['[', ']']));
+    let advertised = advertised_host(advertise);
     // An advertised address may belong to a router. A host name may follow the machine.
     if advertised == Some(host) || ip::is_own(host.parse().ok()?) {
         return None;
     }
     let of_machine = || ip::default_addresses().first().map_or_else(|| "no address".to_owned(), ToString::to_string);
     Some(advertised.map_or_else(of_machine, str::to_owned))
+}
+
+/// Whether a lone member must give up its `url`: `--advertise` names another host, or the machine has lost the address.
+pub(super) fn is_outdated(url: &str, advertise: &str) -> bool {
+    match advertised_host(advertise) {
+        Some(advertised) => host_and_port(url).is_some_and(|(host, _)| host != advertised),
+        None => new_host(url, advertise).is_some(),
+    }
+}
+
+fn advertised_host(advertise: &str) -> Option<&str> {
+    advertise.rsplit_once(':').map(|(host, _)| host.trim_matches(['[', ']']))
 }
 
 /// Returns the task that checks the address. Call it before the server writes `admin.conf`, which has the address of
@@ -65,6 +77,19 @@ fn member_url(store: &StoreAt) -> Option<String> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_lone_member_keeps_its_url_while_the_host_is_right() {
+        for (url, advertise, want) in [
+            ("https://192.0.2.13:7660", "192.0.2.13:6443", false),
+            ("https://[2001:db8::1]:7660", "[2001:db8::1]:6443", false),
+            ("https://127.0.0.1:7660", "", false),
+            ("https://127.0.0.1:7660", "192.0.2.23:6443", true),
+            ("https://192.0.2.13:7660", "", true),
+        ] {
+            assert_eq!(is_outdated(url, advertise), want, "{url} {advertise}");
+        }
+    }
 
     #[test]
     fn only_an_address_that_the_machine_has_lost_counts() {

@@ -32,8 +32,9 @@ impl Ports {
         if config.listen.is_none() && config.secure.is_none() {
             return Err(StartError::NoPort);
         }
-        let plain = config.listen.map(|(address, rule)| bind(address).map(|listener| (listener, rule))).transpose()?;
-        let secure = config.secure.map(bind_secure).transpose()?;
+        let plain = config.listen.map(|(address, rule)| bind(address, config).map(|listener| (listener, rule)));
+        let plain = plain.transpose()?;
+        let secure = config.secure.map(|wanted| bind_secure(wanted, config)).transpose()?;
         let address = |listener: &TcpListener| listener.local_addr().ok();
         let plain_address = plain.as_ref().and_then(|(listener, _)| address(listener));
         let secure_address = secure.as_ref().and_then(address);
@@ -80,14 +81,14 @@ impl Ports {
     }
 }
 
-fn bind(address: SocketAddr) -> Result<TcpListener, StartError> {
-    ip::listen(address).map_err(|source| StartError::Listen { address, source })
+fn bind(address: SocketAddr, config: &Config) -> Result<TcpListener, StartError> {
+    ip::listen(address, config.serves_both_families).map_err(|source| StartError::Listen { address, source })
 }
 
-fn bind_secure(wanted: SecureListen) -> Result<TcpListener, StartError> {
-    match bind(wanted.address) {
+fn bind_secure(wanted: SecureListen, config: &Config) -> Result<TcpListener, StartError> {
+    match bind(wanted.address, config) {
         Err(StartError::Listen { source, .. }) if wanted.or_any_port && source.kind() == io::ErrorKind::AddrInUse => {
-            let listener = bind(SocketAddr::new(wanted.address.ip(), 0))?;
+            let listener = bind(SocketAddr::new(wanted.address.ip(), 0), config)?;
             let taken = wanted.address.port();
             tracing::warn!(taken, address = ?listener.local_addr().ok(), "the secure port is another one; name one with --secure-listen");
             Ok(listener)

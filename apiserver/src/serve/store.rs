@@ -115,8 +115,7 @@ fn seat(dir: &Path, mut record: MemberRecord, config: &Config, identity: &Identi
     let listen = config.member.listen.unwrap_or(SocketAddr::new(own_ip, port));
     let api = if identity.secure.is_empty() { &identity.address } else { &identity.secure };
     let is_alone = growth::noted_others(dir).is_some_and(|others| others.is_empty());
-    let follows = || !config.advertise.is_empty() || moved::new_host(&record.url, &config.advertise).is_some();
-    if record.url.is_empty() || (is_alone && follows()) {
+    if record.url.is_empty() || (is_alone && moved::is_outdated(&record.url, &config.advertise)) {
         let has_own_address = !listen.ip().is_unspecified() && config.advertise.is_empty();
         let host = api.rsplit_once(':').map_or("", |(host, _)| host);
         record.url =
@@ -125,7 +124,8 @@ fn seat(dir: &Path, mut record: MemberRecord, config: &Config, identity: &Identi
         record.name = config.member.name.clone().unwrap_or_else(host_name);
     }
     let client_urls = vec![config.store_listen.as_ref().map_or_else(|| format!("https://{api}"), StoreListen::url)];
-    Seat { dir: dir.to_owned(), record, listen, client_urls, tls: PeerTls::unset() }
+    let takes_both_families = config.serves_both_families;
+    Seat { dir: dir.to_owned(), record, listen, takes_both_families, client_urls, tls: PeerTls::unset() }
 }
 
 /// Opens an embedded store, and serves it to clients if the configuration says so.

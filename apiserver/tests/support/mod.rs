@@ -155,6 +155,7 @@ pub fn config(etcd: &Etcd) -> Config {
         max_txn_ops: 128,
         listen: Some((SocketAddr::from(([127, 0, 0, 1], 0)), PlainRule::Everybody)),
         secure: None,
+        serves_both_families: false,
         pki: minipod_apiserver_pki::Settings::default(),
         advertise: String::new(),
         metrics_listen: Some(SocketAddr::from(([127, 0, 0, 1], 0))),

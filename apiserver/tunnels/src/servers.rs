@@ -41,10 +41,17 @@ pub fn second_addresses(own: &Identity, cache: &Cache) -> BTreeMap<String, Strin
     others.chain([(own.secure.clone(), own.second.clone())]).filter(|(_, second)| !second.is_empty()).collect()
 }
 
-/// The address of a running API server whose release has no tokens for a machine. They came with the encryption.
-pub fn without_machine_tokens(cache: &Cache) -> Option<String> {
-    let mut replicas = cache.replicas().into_values();
-    replicas.find(|seen| !seen.knows_encryption && seen.at.elapsed() < SILENCE).map(|seen| seen.address)
+/// The addresses of the running API servers whose release has neither the encryption between nodes nor tokens for a
+/// machine.
+pub fn without_encryption(cache: &Cache) -> Vec<String> {
+    let old = cache.replicas().into_values().filter(|seen| !seen.knows_encryption && seen.at.elapsed() < SILENCE);
+    let addresses: BTreeSet<String> = old.map(|seen| shown(seen.secure, seen.address)).collect();
+    addresses.into_iter().collect()
+}
+
+/// The address by which messages name a server.
+fn shown(secure: String, address: String) -> String {
+    if secure.is_empty() { address } else { secure }
 }
 
 /// The flags of all running API servers, of those that should be equal on all. This server comes first.
@@ -53,7 +60,6 @@ pub fn flags_of_running(own: &Identity, cache: &Cache) -> Vec<ServerFlags> {
     // A server that was killed and has started again has two summaries for a while. The newer one counts.
     let mut fresh: Vec<_> = cache.replicas().into_values().filter(|seen| seen.at.elapsed() < SILENCE).collect();
     fresh.sort_by_key(|seen| seen.revision);
-    let shown = |secure: String, address: String| if secure.is_empty() { address } else { secure };
     for seen in fresh {
         others.insert(shown(seen.secure, seen.address), seen.flags);
     }

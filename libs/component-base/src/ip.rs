@@ -24,14 +24,14 @@ pub fn any_address() -> IpAddr {
     if is_own(Ipv6Addr::UNSPECIFIED.into()) { Ipv6Addr::UNSPECIFIED.into() } else { Ipv4Addr::UNSPECIFIED.into() }
 }
 
-/// Listens at an address. `::` takes IPv4 too, whatever `net.ipv6.bindv6only` says. The address of an IPv4 client then
-/// has the form `::ffff:A.B.C.D`, which [`IpAddr::to_canonical`] undoes.
+/// Listens at an address. With `takes_both_families`, `::` takes IPv4 too, whatever `net.ipv6.bindv6only` says. The
+/// address of an IPv4 client then has the form `::ffff:A.B.C.D`, which [`IpAddr::to_canonical`] undoes.
 ///
 /// # Errors
 /// When the port is in use, or the machine lacks the address.
-pub fn listen(address: SocketAddr) -> io::Result<TcpListener> {
+pub fn listen(address: SocketAddr, takes_both_families: bool) -> io::Result<TcpListener> {
     let socket = if address.is_ipv4() { TcpSocket::new_v4() } else { TcpSocket::new_v6() }?;
-    if address.is_ipv6() {
+    if address.is_ipv6() && takes_both_families {
         setsockopt(&socket, sockopt::Ipv6V6Only, &false)?;
     }
     socket.set_reuseaddr(true)?;
@@ -110,7 +110,7 @@ mod tests {
 
     #[tokio::test]
     async fn the_port_at_all_addresses_takes_both_families() {
-        let listener = listen(SocketAddr::new(any_address(), 0)).expect("a port");
+        let listener = listen(SocketAddr::new(any_address(), 0), true).expect("a port");
         let port = listener.local_addr().expect("an address").port();
         for loopback in [IpAddr::from(Ipv4Addr::LOCALHOST), Ipv6Addr::LOCALHOST.into()] {
             let _client = tokio::net::TcpStream::connect((loopback, port)).await.expect("a connection");

@@ -78,8 +78,8 @@ pub async fn run(options: &InitArgs) -> Result<(), CliError> {
     } else if StoreDir::of(&server_options).is_unused() && server_options.get("MINIPOD_APISERVER_JOIN").is_none() {
         new_cluster::begin()?;
     }
-    let client = start_server(&mut server_options, &options.machine).await?;
-    Service::Scheduler.start()?;
+    let client = start_server(&mut server_options, &options.machine).await.inspect_err(|_| remind_of_encryption())?;
+    Service::Scheduler.start().inspect_err(|_| remind_of_encryption())?;
     print(&format!("the API server runs at {}; its administrator's login is {}\n", client.servers(), login.display()))?;
     if client.servers().starts_with("https://127.") {
         print_warning!(
@@ -88,11 +88,12 @@ pub async fn run(options: &InitArgs) -> Result<(), CliError> {
         );
     }
     if !options.no_node {
-        join_own_node(&client, &options.machine).await?;
+        join_own_node(&client, &options.machine).await.inspect_err(|_| remind_of_encryption())?;
     }
     if new_cluster::is_unfinished() {
-        encrypt_new_cluster(&client, &server_options).await?;
-        new_cluster::finish()?;
+        encrypt_new_cluster(&client).await.inspect_err(|_| remind_of_encryption())?;
+    } else if !options.no_encryption {
+        network::warn_if_plain(&client).await;
     }
     if options.restore.is_some() || address_before.is_some_and(|before| before != client.servers()) {
         print_stderr!("machines that do not know this address must join again, and so must all other API servers:");
@@ -102,28 +103,23 @@ pub async fn run(options: &InitArgs) -> Result<(), CliError> {
     print(NEXT_STEPS)
 }
 
-/// Turns the encryption on, if this machine's node can encrypt.
-async fn encrypt_new_cluster(client: &Client, server_options: &OptionsFile) -> Result<(), CliError> {
-    // An etcd, or the other members of a fixed list, may have a cluster that is older than this machine.
-    if !server_options.has_embedded_store() || server_options.get("MINIPOD_PEERS").is_some() {
-        let own = saved_node_name(&OptionsFile::read(Service::Agent)?);
-        if client.list::<Node>(&Query::all()).await?.items.iter().any(|node| Some(node.name()) != own.as_deref()) {
-            return Ok(());
-        }
+/// Turns the encryption of a new cluster on, if this machine's node can encrypt.
+async fn encrypt_new_cluster(client: &Client) -> Result<(), CliError> {
+    // With other nodes, the cluster is in use: it is older than this machine, or `init` has failed long ago.
+    let own = saved_node_name(&OptionsFile::read(Service::Agent)?);
+    if client.list::<Node>(&Query::all()).await?.items.iter().any(|node| Some(node.name()) != own.as_deref()) {
+        network::warn_if_plain(client).await;
+    } else if let EncryptOutcome::Plain(why) = network::turn_on(client).await? {
+        print_warning!("the network between the nodes is not encrypted: {why}");
+        print_stderr!("when that is mended: minictl network encrypt");
     }
-    match network::turn_on(client).await {
-        Ok(EncryptOutcome::On) => Ok(()),
-        Ok(EncryptOutcome::NoWireGuard(why)) => {
-            print_warning!("the network between the nodes is not encrypted: {why}");
-            print_stderr!("when that is mended: minictl network encrypt");
-            Ok(())
-        }
-        Err(error) => {
-            print_stderr!(
-                "the cluster runs; `minictl init` tries its encryption again, unless you add --no-encryption"
-            );
-            Err(error)
-        }
+    new_cluster::finish()
+}
+
+/// Call it when `init` fails. The services may recover by themselves, and the cluster would then stay plain.
+fn remind_of_encryption() {
+    if new_cluster::is_unfinished() {
+        print_stderr!("run `minictl init` again to encrypt the new cluster's network, or add --no-encryption");
     }
 }
 

@@ -15,7 +15,7 @@ use minipod_proto::v1::Node;
 use super::join_server::{join_as_machine, join_as_server};
 use super::network;
 use crate::connection::{self, ConnectionArgs};
-use crate::console::print;
+use crate::console::{print, print_warning};
 use crate::error::CliError;
 use crate::services::options::OptionsFile;
 use crate::services::{DATA_DIR, Service, address, clock};
@@ -88,10 +88,17 @@ pub async fn run(options: &JoinArgs) -> Result<(), CliError> {
     }
 }
 
-/// Broken paths are only warnings: the node has joined, and scripts rely on the exit code for that.
+/// Never fails: the node has joined, and scripts rely on the exit code for that.
 async fn report_paths(node: &str) -> Result<(), CliError> {
-    let client = client_at(&node_login(&OptionsFile::read(Service::Agent)?), &[])?;
-    network::report_paths(&client, node).await
+    let reported: Result<(), CliError> = async {
+        let client = client_at(&node_login(&OptionsFile::read(Service::Agent)?), &[])?;
+        network::report_paths(&client, node).await
+    }
+    .await;
+    if let Err(error) = reported {
+        print_warning!("the paths to the other nodes are not known: {}", error.sentence());
+    }
+    Ok(())
 }
 
 /// The name, or else the host name.

@@ -2,6 +2,7 @@
 
 use std::fmt::Write as _;
 
+use minipod_proto::encryption::NETWORK_UNAVAILABLE;
 use minipod_proto::sleep::POD_CONDITION;
 use minipod_proto::v1::{ContainerStatus, Event, Node, NodeCondition, Pod, PodHelper, Time};
 use minipod_proto::{Phase, Resource, resize};
@@ -118,7 +119,7 @@ pub fn network_problems(name: &str, node: &Node, now: Time) -> Vec<String> {
         problems
             .push(format!("node {name} has the pod addresses {part} outside of the cluster's {range}: minictl check"));
     }
-    if let Some(cut_off) = node.condition("NetworkUnavailable").filter(|condition| condition.status == "True") {
+    if let Some(cut_off) = node.condition(NETWORK_UNAVAILABLE).filter(|condition| condition.status == "True") {
         let since = age::since(cut_off.last_transition_time, now);
         problems.push(format!("node {name} does not reach all other nodes' pods for {since}: {}", cut_off.message));
     }

@@ -56,6 +56,10 @@ impl SessionHandler for Agent {
         Ok(())
     }
 
+    fn uses_encryption(&self) -> bool {
+        self.host.network.stage() != Stage::Off
+    }
+
     fn connected(&self, is_connected: bool) {
         if is_connected {
             self.host.node.report_changed_status();

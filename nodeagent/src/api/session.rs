@@ -14,7 +14,9 @@ use minipod_client::Servers;
 use minipod_identity::NODE_REMOVED;
 use minipod_proto::v1::agent_message::Message;
 use minipod_proto::v1::nodes_client::NodesClient;
-use minipod_proto::v1::{AgentHello, AgentMessage, Heartbeat, RegisterRequest, RegisterResponse, ServerMessage};
+use minipod_proto::v1::{
+    AgentHello, AgentMessage, EncryptionStage, Heartbeat, RegisterRequest, RegisterResponse, ServerMessage,
+};
 use tokio::sync::mpsc;
 use tokio::time::{Instant, sleep, timeout};
 use tokio_stream::wrappers::ReceiverStream;
@@ -66,6 +68,9 @@ pub enum SessionError {
     /// The API server's store does not have this node's pods. Another API server may have the right store.
     #[error("the API server's store is of another cluster than this node's pods")]
     OtherCluster,
+    /// The API server would keep no key of this node, so the other nodes would drop its packets.
+    #[error("the API server is too old for the cluster's encrypted network: upgrade it")]
+    WithoutEncryption,
     /// The operator lets the node join the API server's cluster, so the node must register again.
     #[error("the node joins another cluster")]
     Accepted,
@@ -95,6 +100,9 @@ pub trait SessionHandler {
     /// # Errors
     /// When the node cannot use the address ranges in the answer.
     fn use_registration(&self, server: &str, answer: &RegisterResponse) -> impl Future<Output = Result<(), String>>;
+
+    /// Whether the node follows another stage of encryption than Off.
+    fn uses_encryption(&self) -> bool;
 
     /// Called when a session begins (`true`), and when it has ended or could not begin (`false`).
     fn connected(&self, is_connected: bool);
@@ -182,12 +190,12 @@ impl Sessions {
     }
 
     /// Runs one session with the current server of `rotation`, from connecting to its end. If all other servers have
-    /// failed, the agent stays with this one even if it belongs to another cluster.
+    /// failed, the agent stays with this one even if it belongs to another cluster, or is too old to encrypt.
     async fn session(&self, handler: &impl SessionHandler, rotation: &Rotation) -> Result<Infallible, SessionError> {
         let (server, limit) = (rotation.current(), rotation.answer_timeout());
         let channel = self.dialer.connect_within(server, limit).await?;
         let mut client = NodesClient::new(channel.clone()).max_decoding_message_size(MAX_MESSAGE_BYTES);
-        let registered = self.register(handler, server, &mut client, limit).await?;
+        let registered = self.register(handler, rotation, &mut client).await?;
         let is_other_cluster = self.cluster.is_connected_to_other_cluster();
         if is_other_cluster && !rotation.is_last() {
             return Err(SessionError::OtherCluster);
@@ -231,15 +239,19 @@ impl Sessions {
     async fn register(
         &self,
         handler: &impl SessionHandler,
-        server: &str,
+        rotation: &Rotation,
         client: &mut NodesClient<Channel>,
-        limit: Duration,
     ) -> Result<RegisterResponse, SessionError> {
+        let (server, limit) = (rotation.current(), rotation.answer_timeout());
         let registered = timeout(limit, client.register(handler.registration(Some(server))))
             .await
             .map_err(|_| SessionError::Silent(limit.as_millis()))?
             .map_err(call("register node"))?
             .into_inner();
+        // Such a server has just dropped the node's key from the store. The next registration brings it back.
+        if registered.encryption() == EncryptionStage::Unspecified && handler.uses_encryption() && !rotation.is_last() {
+            return Err(SessionError::WithoutEncryption);
+        }
         // An API server of another cluster assigns another pod CIDR. The node keeps its pods, and so it also keeps its
         // pod CIDR.
         if !self.cluster.registered(&registered) {

@@ -5,6 +5,7 @@ use std::net::IpAddr;
 use std::path::Path;
 
 use minipod_proto::conditions::OTHER_CLUSTER;
+use minipod_proto::encryption::NETWORK_UNAVAILABLE;
 use minipod_proto::node_loss::SHUTDOWN;
 use minipod_proto::quantity::Quantity;
 use minipod_proto::v1::{ContainerImage, Node, NodeAddress, NodeCondition, NodeSpec, NodeStatus, ObjectMeta, Taint};
@@ -118,12 +119,12 @@ fn conditions(measured: Measured<'_>, previous: Option<&NodeStatus>, now_wall_ms
         match measured.reach {
             Reachability::Unknown => {
                 let message = "no other node has answered over the pod network yet".to_owned();
-                ("NetworkUnavailable", "Unknown", "NoAnswerYet", message)
+                (NETWORK_UNAVAILABLE, "Unknown", "NoAnswerYet", message)
             }
             Reachability::Complete => {
-                ("NetworkUnavailable", "False", "RouteCreated", "pods of other nodes can be reached".to_owned())
+                (NETWORK_UNAVAILABLE, "False", "RouteCreated", "pods of other nodes can be reached".to_owned())
             }
-            Reachability::Broken(why) => ("NetworkUnavailable", "True", "NoRouteCreated", why.clone()),
+            Reachability::Broken(why) => (NETWORK_UNAVAILABLE, "True", "NoRouteCreated", why.clone()),
         },
         ("Ready", status_text(is_ready), ready.0, ready.1),
     ];
@@ -172,7 +173,7 @@ pub fn differs(old: &NodeStatus, new: &NodeStatus) -> bool {
             condition.last_heartbeat_time = None;
             // The messages of the other conditions contain measured values, which change all the time. These two name
             // the nodes that cannot be reached and what the node lacks, so the agent sends a change of them.
-            if !["NetworkUnavailable", "Ready"].contains(&condition.r#type.as_str()) {
+            if ![NETWORK_UNAVAILABLE, "Ready"].contains(&condition.r#type.as_str()) {
                 condition.message.clear();
             }
         }

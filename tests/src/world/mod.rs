@@ -101,6 +101,7 @@ impl World {
     fn begin(&mut self, sites: &[Site]) {
         fs::create_dir(self.shared_dir()).expect("a directory");
         self.launch(API_SERVER).set_flag("secure-listen", Some("[::]:6443"));
+        self.launch(API_SERVER).arguments.push("--ipv6".to_owned());
         self.launch("scheduler-0").set_flag("server", Some("https://127.0.0.1:6443"));
         self.restart(API_SERVER);
         self.restart("scheduler-0");

@@ -36,7 +36,8 @@ fn two_machines_behind_nat_become_one_encrypted_cluster() {
 
     // The first run fails when the API server works. The second one must remember the address and the encryption.
     one.run("mv /etc/systemd/system/minipod-scheduler.service .; systemctl daemon-reload");
-    one.try_run("minictl init --address 192.0.2.1").expect_err("no scheduler");
+    let failure = one.try_run("minictl init --address 192.0.2.1").expect_err("no scheduler");
+    assert!(failure.contains("run `minictl init` again to encrypt"), "{failure}");
     one.run("minictl auth whoami; mv minipod-scheduler.service /etc/systemd/system; systemctl daemon-reload");
     let said = one.run("minictl init");
     assert!(said.contains("runs at https://192.0.2.1:6443") && said.contains("is encrypted"), "{said}");

@@ -51,7 +51,7 @@ fn one_command_recovers_a_cluster() {
         assert!(said.contains(&format!("default {claim} {row}")), "{said}");
         assert_eq!(new.run(&format!("minictl exec {claim} -- cat /data/note")), content, "{claim}");
     }
-    new.run("minictl backup create --cluster");
+    new.run("minictl backup create --cluster; grep MINIPOD_IPV6 /etc/minipod/apiserver.env");
 }
 
 /// Lets a schedule that keeps one backup make two, the second one while `two` is off. The saved stores have the

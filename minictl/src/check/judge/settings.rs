@@ -4,6 +4,7 @@
 use std::collections::BTreeSet;
 
 use minipod_proto::cidr;
+use minipod_proto::encryption::NETWORK_UNAVAILABLE;
 use minipod_proto::node_loss::is_marked_silent;
 use minipod_proto::v1::ServerFlags;
 
@@ -84,7 +85,7 @@ fn judge_reach(store: &Stored, out: &mut Judgement) {
         return;
     }
     for (name, node) in &store.nodes {
-        if let Some(cut_off) = node.condition("NetworkUnavailable").filter(|condition| condition.status == "True") {
+        if let Some(cut_off) = node.condition(NETWORK_UNAVAILABLE).filter(|condition| condition.status == "True") {
             let text = format!("node {name} has the condition NetworkUnavailable");
             out.findings.push(Finding::new(Network, Probed, text).with_details(&cut_off.message));
         }

@@ -69,13 +69,20 @@ pub async fn run(connection: &Connection, command: &NetworkCommand) -> Result<()
 async fn status(client: &Client) -> Result<(), CliError> {
     let stage = match client.encryption_stage().await {
         Err(ClientError::Unsupported { .. }) => {
-            print_note!("the API server is too old for encryption");
-            EncryptionStage::Off
+            print_note!("the API server is too old for encryption, so the cluster's stage is not known");
+            EncryptionStage::Unspecified
         }
         Err(ClientError::Denied { .. }) => EncryptionStage::Unspecified,
         stage => stage?,
     };
     print(&network::status::page(stage, &client.list::<Node>(&Query::all()).await?.items))
+}
+
+/// Warns if the nodes send plain packets. The caller's work is done, so a failed call is no error.
+pub async fn warn_if_plain(client: &Client) {
+    if matches!(client.encryption_stage().await, Ok(EncryptionStage::Off | EncryptionStage::Prepared)) {
+        print_warning!("the network between the nodes is not encrypted; to change that: minictl network encrypt");
+    }
 }
 
 /// All nodes of the cluster, if one of `nodes` has remarks that depend on the others. Empty if none has, or if the

@@ -44,9 +44,7 @@ pub struct Obstacle {
 pub enum ObstacleKind {
     /// The nodes may only need more time.
     Slow,
-    /// A node has no WireGuard device.
-    NoWireGuard,
-    /// Another reason for which waiting does not help.
+    /// Waiting does not help.
     Lasting,
 }
 
@@ -92,7 +90,7 @@ fn refusals(wish: Wish, stage: EncryptionStage, nodes: &[Node], survey: &Survey<
             listed(&absent)
         ));
     }
-    let old = survey.names(network::has_old_agent);
+    let old = survey.names(|node| !node.can_encrypt());
     if wish.goal == On && !old.is_empty() {
         lines.push(network::old_agents(&old));
     }
@@ -128,14 +126,12 @@ fn upwards(stage: EncryptionStage, survey: &Survey<'_>) -> Option<Obstacle> {
     }
     let problems = texts(survey.problems());
     // The other nodes get their time first, so that one run names all nodes with a problem.
-    let behind = survey.names(|node| node.encryption_stage() < stage && network::problem(node).is_none());
+    let behind = survey.names(|node| node.encryption_stage() < stage && node.network_problem().is_none());
     if !behind.is_empty() {
         return of_kind(ObstacleKind::Slow, [vec![not_reached(stage, &behind)], problems].concat());
     }
     if !problems.is_empty() {
-        let kind =
-            if survey.names(lacks_device).is_empty() { ObstacleKind::Lasting } else { ObstacleKind::NoWireGuard };
-        return of_kind(kind, problems);
+        return of_kind(ObstacleKind::Lasting, problems);
     }
     if stage != Prepared {
         return None;
@@ -155,7 +151,7 @@ fn upwards(stage: EncryptionStage, survey: &Survey<'_>) -> Option<Obstacle> {
 fn downwards(stage: EncryptionStage, survey: &Survey<'_>) -> Option<Obstacle> {
     // At the end the problems must be gone too, or the next `encrypt` would take them for new ones.
     let behind =
-        survey.names(|node| node.encryption_stage() > stage || (stage == Off && network::problem(node).is_some()));
+        survey.names(|node| node.encryption_stage() > stage || (stage == Off && node.network_problem().is_some()));
     if behind.is_empty() {
         return None;
     }
@@ -164,10 +160,6 @@ fn downwards(stage: EncryptionStage, survey: &Survey<'_>) -> Option<Obstacle> {
 
 fn not_reached(stage: EncryptionStage, names: &[&str]) -> String {
     format!("the stage {} is not reached on {}: the agent's log there says why", stage.name(), listed(names))
-}
-
-fn lacks_device(node: &Node) -> bool {
-    node.network().is_some_and(|network| !network.problem.is_empty() && network.implementation.is_empty())
 }
 
 /// A report has the failing paths first. So more of them may be cut off if its last path fails.
@@ -216,7 +208,7 @@ mod tests {
             ("", Prepared, "a Prepared; b Off", "wait Slow: the stage Prepared is not reached on node b"),
             ("late", Prepared, "a Prepared; b Off", "retreat Slow: the stage Prepared is not reached on node b"),
             ("", Prepared, "a Off no-wireguard; b Off", "wait Slow: the stage Prepared is not reached on node b"),
-            ("", Prepared, "a Off no-wireguard; b Prepared !a", "retreat NoWireGuard: node a cannot encrypt: install"),
+            ("", Prepared, "a Off no-wireguard; b Prepared !a", "retreat Lasting: node a cannot encrypt: install"),
             ("", Prepared, "a Prepared; b old", "retreat Lasting: the agent of node b is too old"),
             ("", Prepared, "a Prepared ?b; b Prepared", "wait Slow: node a has no answer yet from node b"),
             ("", Prepared, "a Prepared; b Prepared !a", "wait Slow: node a has no working path to node b"),
@@ -231,7 +223,7 @@ mod tests {
             ("", Sending, "a Sending; b Prepared no-wireguard", "fail Lasting: node b cannot encrypt"),
             ("", Sending, "a Sending !b; b On", "set On"),
             ("", On, "a On; b Sending", "wait Slow: the stage On is not reached on node b"),
-            ("", On, "a On; b Off no-wireguard", "fail NoWireGuard: node b cannot encrypt"),
+            ("", On, "a On; b Off no-wireguard", "fail Lasting: node b cannot encrypt"),
             ("", On, "a On !b; b Off absent", "done"),
             ("", On, "", "done"),
             ("", Unspecified, "", "fail Lasting: this minictl does not know"),

@@ -27,7 +27,7 @@ const PAUSE_PER_NODE: Duration = Duration::from_millis(2);
 pub enum EncryptOutcome {
     On,
     /// The network has stayed plain. The text names the nodes and has the remedy.
-    NoWireGuard(String),
+    Plain(String),
 }
 
 /// The end of a walk.
@@ -37,13 +37,11 @@ enum End {
     Stopped(EncryptionStage, Obstacle),
 }
 
-/// Turns encryption on as `network encrypt` does, except that a node without WireGuard is no error.
+/// Turns encryption on as `network encrypt` does, except that a cluster that stays plain is no error.
 pub async fn turn_on(client: &Client) -> Result<EncryptOutcome, CliError> {
     let wish = Wish { goal: EncryptionStage::On, ignores_absent_nodes: false, is_forced: false };
     match walk(client, wish, PATIENCE).await? {
-        End::Stopped(EncryptionStage::Off, Obstacle { kind: ObstacleKind::NoWireGuard, lines }) => {
-            Ok(EncryptOutcome::NoWireGuard(lines.join("; ")))
-        }
+        End::Stopped(EncryptionStage::Off, obstacle) => Ok(EncryptOutcome::Plain(obstacle.lines.join("; "))),
         end => conclude(wish, end).map(|()| EncryptOutcome::On),
     }
 }
@@ -95,14 +93,18 @@ async fn perform_steps(
 ) -> Result<End, CliError> {
     let mut entered = Instant::now();
     let mut refused_since = None;
-    let mut cause_of_retreat = None;
+    let mut cause_of_retreat: Option<Obstacle> = None;
     loop {
         let stage = client.encryption_stage().await?;
+        // Another command has gone on meanwhile. A retreat must not lead back to plain packets from there.
+        if let Some(cause) = cause_of_retreat.take_if(|_| stage.sends_encrypted()) {
+            return Ok(End::Stopped(stage, cause));
+        }
         let nodes = client.list::<Node>(&Query::all()).await?.items;
         let pause = PAUSE + PAUSE_PER_NODE * u32::try_from(nodes.len()).unwrap_or_default();
         let mut step = steps::next_step(wish, stage, &nodes, entered.elapsed() >= patience);
         if let Step::Set(next) = step {
-            step = match client.set_encryption_stage(next, wish.ignores_absent_nodes).await {
+            step = match client.set_encryption_stage(stage, next, wish.ignores_absent_nodes).await {
                 Ok(()) => {
                     (entered, refused_since) = (Instant::now(), None);
                     continue;

@@ -15,9 +15,9 @@ mod tests;
 use std::collections::BTreeMap;
 use std::net::Ipv6Addr;
 
+use minipod_proto::Resource;
 use minipod_proto::encryption::{NETWORK_UNAVAILABLE, is_absent};
 use minipod_proto::v1::{EncryptionStage, Node};
-use minipod_proto::{Resource, features};
 
 /// Maximum number of nodes that a list in a sentence names.
 const MAX_NAMES: usize = 4;
@@ -105,7 +105,7 @@ impl<'a> Survey<'a> {
     pub fn problems(&self) -> Vec<Remark> {
         let mut groups: BTreeMap<(Weight, &str), Vec<&str>> = BTreeMap::new();
         for (name, node) in &self.present {
-            if let Some(problem) = problem(node) {
+            if let Some(problem) = node.network_problem() {
                 // A node stays ready as long as the cluster sends plain packets.
                 let weight = if node.is_ready() { Weight::Risk } else { Weight::Fault };
                 groups.entry((weight, problem)).or_default().push(name);
@@ -121,7 +121,7 @@ impl<'a> Survey<'a> {
 
     /// Judges the cluster's stage by the nodes that follow it. So it needs no right besides that to read nodes.
     fn stage(&self) -> Option<Remark> {
-        let in_stage = |stage| self.names(|node| problem(node).is_none() && node.encryption_stage() == stage);
+        let in_stage = |stage| self.names(|node| node.network_problem().is_none() && node.encryption_stage() == stage);
         let between = [in_stage(EncryptionStage::Prepared), in_stage(EncryptionStage::Sending)].concat();
         if !between.is_empty() {
             let text = format!(
@@ -132,7 +132,7 @@ impl<'a> Survey<'a> {
             return Some(Remark::new(Weight::Risk, text));
         }
         let plain = in_stage(EncryptionStage::Off);
-        let old = self.names(has_old_agent);
+        let old = self.names(|node| !node.can_encrypt());
         if in_stage(EncryptionStage::On).is_empty() {
             let first = if old.is_empty() { "" } else { "upgrade all machines, and " };
             let text = format!("packets between the nodes are not encrypted: {first}run `minictl network encrypt`");
@@ -153,16 +153,6 @@ impl<'a> Survey<'a> {
     }
 }
 
-/// Whether a node's agent cannot encrypt. A missing report is no proof, because an old API server drops the report.
-pub fn has_old_agent(node: &Node) -> bool {
-    node.network().is_none() && !node.status().declared_features.iter().any(|name| name == features::ENCRYPTION)
-}
-
-/// Why a node cannot reach the cluster's stage.
-pub fn problem(node: &Node) -> Option<&str> {
-    node.network().map(|network| network.problem.as_str()).filter(|problem| !problem.is_empty())
-}
-
 /// Whether other nodes reach this node only while it keeps sending to them.
 pub fn is_behind_nat(node: &Node) -> bool {
     node.network().is_some_and(|network| network.is_behind_nat)
@@ -177,7 +167,7 @@ pub fn has_ipv6_address(node: &Node) -> bool {
 /// reach each other.
 pub fn needs_encryption(node: &Node) -> bool {
     let reaches_all = node.condition(NETWORK_UNAVAILABLE).is_some_and(|condition| condition.status == "False");
-    let is_plain = !node.encryption_stage().sends_encrypted() && problem(node).is_none();
+    let is_plain = !node.encryption_stage().sends_encrypted() && node.network_problem().is_none();
     is_plain && !reaches_all && (is_behind_nat(node) || has_ipv6_address(node))
 }
 

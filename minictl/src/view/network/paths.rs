@@ -9,7 +9,7 @@ use minipod_proto::encryption::{RELAY_LABEL, is_relay};
 use minipod_proto::v1::node_path::State;
 use minipod_proto::v1::{EncryptionStage, Node, NodePath};
 
-use super::{MAX_NAMES, Remark, Survey, Weight, is_behind_nat, listed, problem};
+use super::{MAX_NAMES, Remark, Survey, Weight, is_behind_nat, listed};
 
 /// The way in which a path is unusual, the worst first.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -174,7 +174,7 @@ impl Survey<'_> {
 }
 
 fn has_device(node: &Node) -> bool {
-    node.encryption_stage() >= EncryptionStage::Prepared && problem(node).is_none()
+    node.encryption_stage() >= EncryptionStage::Prepared && node.network_problem().is_none()
 }
 
 fn cause(node: &Node, other: Option<&Node>) -> Cause {

@@ -5,7 +5,7 @@ use minipod_proto::encryption::{is_absent, is_relay, network_word};
 use minipod_proto::v1::{EncryptionStage, Node};
 
 use super::paths::Shape;
-use super::{Survey, Weight, has_old_agent, is_behind_nat, problem, shortened};
+use super::{Survey, Weight, is_behind_nat, shortened};
 use crate::view::{table::Table, text};
 
 /// The cluster's stage, a row for each node, and the remarks.
@@ -22,7 +22,7 @@ pub fn page(stage: EncryptionStage, nodes: &[Node]) -> String {
     let mut table = Table::new(&["NAME", "STAGE", "WIREGUARD", "PORT", "NAT", "RELAY", "PATHS"]);
     for node in nodes {
         let (implementation, port) = match node.network() {
-            None => (if has_old_agent(node) { "<old agent>" } else { "<unknown>" }, "<none>".to_owned()),
+            None => (if node.can_encrypt() { "<unknown>" } else { "<old agent>" }, "<none>".to_owned()),
             Some(network) if network.implementation.is_empty() => ("<none>", network.port.to_string()),
             Some(network) => (network.implementation.as_str(), network.port.to_string()),
         };
@@ -62,7 +62,7 @@ fn paths_cell(survey: &Survey<'_>, node: &Node) -> String {
     counts[4].1 = node.network().map_or(0, |network| network.more_paths);
     let parts: Vec<String> =
         counts.iter().filter(|(_, count)| *count > 0).map(|(word, count)| format!("{count} {word}")).collect();
-    match (parts.is_empty(), node.encryption_stage(), problem(node)) {
+    match (parts.is_empty(), node.encryption_stage(), node.network_problem()) {
         (false, ..) => parts.join(", "),
         (true, _, Some(_)) if !node.is_ready() => "broken".to_owned(),
         (true, EncryptionStage::Off, _) => network_word(node).to_owned(),

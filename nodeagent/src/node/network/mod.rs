@@ -300,12 +300,18 @@ impl NodeNetwork {
         }
     }
 
+    /// The stage of encryption that the node follows.
+    #[must_use]
+    pub fn stage(&self) -> Stage {
+        lock(&self.encryption).latest.wanted
+    }
+
     /// Takes the stage that a registration has brought. It also applies to a network that is opened later.
     pub async fn use_stage(&self, stage: Stage) {
         let _no_other_network = self.next.lock().await;
         *lock(&self.stage) = Some(stage);
         lock(&self.encryption).note_registration(stage);
-        let is_new = lock(&self.encryption).latest.wanted != stage;
+        let is_new = self.stage() != stage;
         if let Some(network) = self.now().filter(|_| is_new) {
             self.perform(network, move |network| network.set_stage(stage)).await;
         }
@@ -364,7 +370,7 @@ impl NodeNetwork {
         if let Some(trouble) = trouble {
             return Reachability::Broken(trouble);
         }
-        let is_plain = lock(&self.encryption).latest.wanted < Stage::Sending;
+        let is_plain = self.stage() < Stage::Sending;
         let addresses = lock(&self.node_ip).zip(*lock(&self.seen_address));
         match (lock(&self.reach).clone(), addresses) {
             (Reachability::Broken(effect), Some((named, seen))) if is_plain && named != seen => {

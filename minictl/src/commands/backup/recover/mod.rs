@@ -17,14 +17,14 @@ use super::repository::LATEST;
 use super::restore::objects::Tally;
 use super::restore::{CommonRestoreArgs, RestoreRun, workloads};
 use super::{destination, place};
-use crate::commands::init;
 use crate::commands::join::{self, MachineArgs};
+use crate::commands::{init, network};
 use crate::connection::{self, Connection, ConnectionArgs};
 use crate::console::{confirm, print_escaped, print_progress, print_stderr};
 use crate::error::CliError;
 use crate::services::options::OptionsFile;
 use crate::services::store_dir::StoreDir;
-use crate::services::{Service, clock};
+use crate::services::{Service, address, clock};
 use crate::view::{age, text};
 use crate::waiting;
 use journal::{RecoveryJournal, RecoveryStage};
@@ -60,6 +60,7 @@ pub async fn run(options: &RecoverArgs) -> Result<(), CliError> {
     join::node_name(&options.machine)?;
     let password = place::read_password(&options.source.password_file)?;
     let mut server_options = OptionsFile::read(Service::ApiServer)?;
+    address::open_ipv6_if_new(&mut server_options);
     let store = StoreDir::of(&server_options);
     let mut journal = RecoveryJournal::read(&store)?;
     if journal.stage < RecoveryStage::StoreRestored {
@@ -88,6 +89,7 @@ pub async fn run(options: &RecoverArgs) -> Result<(), CliError> {
         Service::Scheduler.start()?;
         journal.reach(RecoveryStage::Joined)?;
     }
+    network::warn_if_plain(&connection.client).await;
     let destination = point_destination(connection, options, &journal.own_node, &password).await?;
     await_machines(connection, options, &mut journal).await?;
 
