@@ -103,8 +103,8 @@ pub struct Args {
     /// a free one.
     #[arg(long, env = "MINIPOD_SECURE_LISTEN", value_parser = port)]
     secure_listen: Option<Port>,
-    /// Serve IPv4 and IPv6. Without --listen and --secure-listen, the server listens at [::]. A port at [::] takes both
-    /// families, and tokens name an address of each.
+    /// Serve IPv4 and IPv6. Without --listen and --secure-listen, the server listens at all IPv6 addresses. Such a port
+    /// takes IPv4 too, and tokens name an address of each family.
     #[arg(long, env = "MINIPOD_IPV6")]
     ipv6: bool,
     /// PEM file with the certificate of the cluster's CA. Without this flag, the first API server makes a CA in the
