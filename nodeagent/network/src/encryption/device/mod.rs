@@ -134,8 +134,8 @@ pub(crate) struct Device {
 
 impl Device {
     /// Finds or creates the device in this thread's namespace, gives it the key and the UDP port, and brings it up. A
-    /// device that has all this stays untouched. A device with an earlier key of the node is removed. A new device has
-    /// a new [`Device::index`] and no peers.
+    /// device that has all this stays untouched. A device with an earlier key of the node, or whose `wireguard-go`
+    /// hangs, is replaced. A new device has a new [`Device::index`] and no peers.
     ///
     /// # Errors
     /// When the machine has no WireGuard, or the port is taken. The text names the remedy.
@@ -158,7 +158,7 @@ impl Device {
         let netlink = &mut Netlink::open()?;
         let name = link::name_for(key.public());
         let mut found = link::named(netlink, &name)?;
-        if let Some(link) = found.take_if(|link| !link.is_kernel && UserspaceControl::of(&name).is_gone()) {
+        if let Some(link) = found.take_if(|link| !link.is_kernel && UserspaceControl::of(&name).is_lost()) {
             delete(netlink, &link)?;
         }
         let link = if let Some(link) = found {

@@ -1,7 +1,6 @@
 //! Tests with real devices in network namespaces. They use the kernel's WireGuard if there is one, so
 //! `cargo xtask vm-test --wireguard` runs them too. They need `wg` (Debian: wireguard-tools) and `wireguard-go`.
 
-use std::fs;
 use std::net::{IpAddr, Ipv4Addr, UdpSocket};
 use std::path::{Path, PathBuf};
 use std::thread;
@@ -75,21 +74,19 @@ impl DeviceNode {
         Path::new(userspace::SOCKET_DIR).join(format!("{}.sock", self.device.name()))
     }
 
-    /// The processes that have this device's name as their argument.
     fn processes(&self) -> Vec<Pid> {
-        let arguments = format!("/wireguard-go\0{}\0", self.device.name());
-        let all = fs::read_dir("/proc").expect("/proc").flatten();
-        all.filter(|entry| {
-            fs::read_to_string(entry.path().join("cmdline")).is_ok_and(|line| line.ends_with(&arguments))
-        })
-        .filter_map(|entry| entry.file_name().to_str()?.parse().ok().map(Pid::from_raw))
-        .collect()
+        self.machine.run(|| userspace::processes_of(self.device.name()))
+    }
+
+    fn signal_wireguard_go(&self, signal: Signal) -> Pid {
+        let [process] = self.processes()[..] else { panic!("not one process") };
+        kill(process, signal).expect("a signal");
+        process
     }
 
     fn kill_wireguard_go(&self) {
-        let [process] = self.processes()[..] else { panic!("not one process") };
-        kill(process, Signal::SIGKILL).expect("kill");
-        wait_until("the process ends", || self.find().is_none() && UserspaceControl::of(self.device.name()).is_gone());
+        self.signal_wireguard_go(Signal::SIGKILL);
+        wait_until("the process ends", || self.find().is_none() && userspace::nobody_listens(&self.socket()));
     }
 
     fn find(&self) -> Option<Device> {
@@ -269,6 +266,13 @@ fn wireguard_go_starts_again_and_leaves_nothing() {
     node.kill_wireguard_go();
     assert_ne!(start().index(), node.device.index());
     assert_eq!(node.wg_says("listen-port"), PORT.to_string());
+
+    let stopped = node.signal_wireguard_go(Signal::SIGSTOP);
+    wait_until("the process stops", || {
+        std::fs::read_to_string(format!("/proc/{stopped}/status")).is_ok_and(|status| status.contains("T (stopped)"))
+    });
+    assert_eq!(start().peers().expect("the new process answers"), []);
+    assert!(!node.processes().contains(&stopped));
 
     ip(&node.machine.netns, &format!("link delete {}", node.device.name()));
     assert_eq!(start().peers().expect("the new process answers"), []);

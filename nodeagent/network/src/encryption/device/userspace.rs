@@ -12,6 +12,9 @@ use std::process::Command;
 use std::time::{Duration, Instant};
 use std::{fs, thread};
 
+use nix::sys::signal::{Signal, kill};
+use nix::unistd::Pid;
+
 use super::link::NAME_PREFIX;
 use super::uapi_answer::{UapiAnswer, UapiPeer, parse_answer};
 use super::{NodeKey, PeerState, PeerUpdate, PublicKey};
@@ -23,8 +26,8 @@ pub(super) const PROGRAM: &str = "wireguard-go";
 pub(super) const SOCKET_DIR: &str = "/var/run/wireguard";
 /// The longest wait for the program. It only ends a hang.
 const PATIENCE: Duration = Duration::from_secs(20);
-/// The longest wait for the end of a process. The process of a link in another namespace may have the same socket.
-const ENDING: Duration = Duration::from_secs(3);
+/// A process hangs if it needs longer for an empty request, or for its end.
+const HANGING: Duration = Duration::from_secs(4);
 
 /// Starts the program in this thread's namespace, and waits until it answers.
 pub(super) fn start(name: &str) -> io::Result<()> {
@@ -51,6 +54,18 @@ pub(super) fn start(name: &str) -> io::Result<()> {
     control.get().map(drop).map_err(failed)
 }
 
+/// The processes for the device with this name in this thread's namespace. The socket's credentials cannot tell them,
+/// because they name the daemon's parent.
+pub(super) fn processes_of(name: &str) -> Vec<Pid> {
+    let Ok(netns) = fs::read_link("/proc/thread-self/ns/net") else { return Vec::new() };
+    let arguments = format!("/{PROGRAM}\0{name}\0");
+    let all = fs::read_dir("/proc").into_iter().flatten().flatten();
+    all.filter(|entry| fs::read_to_string(entry.path().join("cmdline")).is_ok_and(|line| line.ends_with(&arguments)))
+        .filter(|entry| fs::read_link(entry.path().join("ns/net")).is_ok_and(|theirs| theirs == netns))
+        .filter_map(|entry| entry.file_name().to_str()?.parse().ok().map(Pid::from_raw))
+        .collect()
+}
+
 /// Removes the sockets that killed processes have left. Their links are gone, so their names are unknown.
 pub(super) fn remove_stale_sockets() {
     for entry in fs::read_dir(SOCKET_DIR).into_iter().flatten().flatten() {
@@ -69,7 +84,7 @@ fn is_old(socket: &Path) -> bool {
     made.is_ok_and(|made| made.elapsed().is_ok_and(|age| age > PATIENCE))
 }
 
-fn nobody_listens(socket: &Path) -> bool {
+pub(super) fn nobody_listens(socket: &Path) -> bool {
     let error = UnixStream::connect(socket).err().map(|error| error.kind());
     matches!(error, Some(io::ErrorKind::NotFound | io::ErrorKind::ConnectionRefused))
 }
@@ -77,23 +92,33 @@ fn nobody_listens(socket: &Path) -> bool {
 /// The way to one process of `wireguard-go`.
 #[derive(Debug, Clone)]
 pub(super) struct UserspaceControl {
+    name: String,
     socket: PathBuf,
 }
 
 impl UserspaceControl {
     pub(super) fn of(name: &str) -> Self {
-        Self { socket: Path::new(SOCKET_DIR).join(format!("{name}.sock")) }
+        Self { name: name.to_owned(), socket: Path::new(SOCKET_DIR).join(format!("{name}.sock")) }
     }
 
-    /// Whether the process has ended, or nobody can reach it any more.
-    pub(super) fn is_gone(&self) -> bool {
-        nobody_listens(&self.socket)
+    /// Whether the process has ended or hangs.
+    pub(super) fn is_lost(&self) -> bool {
+        let error = self.exchange("set=1\n\n", HANGING).err().map(|error| error.kind());
+        matches!(error, Some(io::ErrorKind::NotFound | io::ErrorKind::ConnectionRefused | io::ErrorKind::WouldBlock))
     }
 
-    /// Waits until the process has ended. Call it after the link is deleted.
+    /// Waits until the process has ended, and kills it if it hangs. Call it after the link is deleted.
     pub(super) fn wait_for_end(&self) {
-        // Each error means that waiting is of no use.
-        let _ = self.connect(ENDING).and_then(|mut stream| stream.read(&mut [0]));
+        let Ok(mut stream) = self.connect(HANGING) else { return };
+        if !stream.read(&mut [0]).is_err_and(|error| error.kind() == io::ErrorKind::WouldBlock) {
+            return;
+        }
+        for process in processes_of(&self.name) {
+            // Each error means that the process or its socket is gone.
+            let _ = kill(process, Signal::SIGKILL);
+            let _ = stream.read(&mut [0]);
+            let _ = fs::remove_file(&self.socket);
+        }
     }
 
     /// `set_up` brings the link up.
@@ -134,14 +159,14 @@ impl UserspaceControl {
     }
 
     fn ask(&self, request: &str) -> io::Result<UapiAnswer> {
-        parse_answer(&self.exchange(request).map_err(|error| match error.kind() {
+        parse_answer(&self.exchange(request, PATIENCE).map_err(|error| match error.kind() {
             io::ErrorKind::WouldBlock => io::Error::other(format!("{PROGRAM} has not answered for {PATIENCE:?}")),
             kind => io::Error::new(kind, format!("ask {PROGRAM} at {}: {error}", self.socket.display())),
         })?)
     }
 
-    fn exchange(&self, request: &str) -> io::Result<String> {
-        let mut stream = self.connect(PATIENCE)?;
+    fn exchange(&self, request: &str, timeout: Duration) -> io::Result<String> {
+        let mut stream = self.connect(timeout)?;
         stream.write_all(request.as_bytes())?;
         let (mut lines, mut answer) = (BufReader::new(stream), String::new());
         // An empty line ends the answer.
