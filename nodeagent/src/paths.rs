@@ -6,6 +6,7 @@ use minipod_proto::Resource;
 use minipod_proto::v1::Pod;
 
 use crate::manifest::Uid;
+use crate::net::encryption::{NodeKey, VIEW_FILE};
 
 /// Longest file name that a file system allows. A pod's name alone can have 253 bytes.
 const MAX_NAME_BYTES: usize = 255;
@@ -208,7 +209,7 @@ impl Paths {
         ]);
         // The files of the pod network and of the node's login.
         all.extend(["ipam", "ports", "node.conf", "node.joined", "node.machine"].map(|name| self.data.join(name)));
-        all.extend([crate::net::encryption::NodeKey::FILE, "encryption.json"].map(|name| self.data.join(name)));
+        all.extend([NodeKey::FILE, VIEW_FILE].map(|name| self.data.join(name)));
         all
     }
 

@@ -49,6 +49,8 @@ pub struct ApiForward {
     pub service: SocketAddrV4,
     /// The secure port of the API server.
     pub server: SocketAddrV4,
+    /// Whether the agent itself calls that address. Then the calls of pods need no way through WireGuard.
+    pub is_way_of_agent: bool,
 }
 
 /// The inputs of the packet rules.
@@ -245,7 +247,7 @@ fn rules(config: &NetConfig, wanted: &RuleInputs, has_ipv6: bool) -> String {
             ipv6 = format!("table ip6 {table}\nflush table ip6 {table}\ntable ip6 {table} {{\n{}}}\n", guard(""));
         }
     }
-    let encryption = nodes.encryption.as_ref().map(|rules| rules.commands(&table)).unwrap_or_default();
+    let encryption = nodes.encryption.as_ref().map(|rules| rules.commands(&table, wanted.api)).unwrap_or_default();
     let into_device = nodes.encryption.as_ref().map(EncryptionRules::source_rules).unwrap_or_default();
     let unused = ["prerouting", "output", "ports"].into_iter().filter(|_| forwards.is_empty());
     let removals: String =
@@ -294,7 +296,7 @@ flush table ip {table}
 /// The chains that forward the API calls of pods: `api_prerouting` for pods on the bridge, and `api_output` for pods in
 /// the node's network. For a pod in the node's network, the kernel picks a source address that fits `service`, and
 /// `server` may have no route back to it. So `api_postrouting` replaces the source address.
-fn api_chains(ApiForward { service, server }: ApiForward, bridge: &str) -> String {
+fn api_chains(ApiForward { service, server, .. }: ApiForward, bridge: &str) -> String {
     let to = |address: SocketAddrV4| format!("ip daddr {} tcp dport {}", address.ip(), address.port());
     let (to_service, to_server) = (to(service), to(server));
     format!(

@@ -76,7 +76,7 @@ pub struct NetConfig {
     pub path_mtu: Option<u32>,
     /// The cluster's stage of encryption. `None`: the saved stage stays.
     pub stage: Option<Stage>,
-    /// Notified when an encrypted path has changed. The agent then calls [`Network::restore_routes`].
+    /// Notified when an encrypted path has changed. The agent then asks [`Network::needs_update`].
     pub paths_changed: Arc<Notify>,
 }
 
@@ -406,6 +406,12 @@ impl Network {
         self.shared.lock().rules_outcome.clone()
     }
 
+    /// Whether another program has deleted the packet rules. This costs one request to the kernel, and takes no lock.
+    #[must_use]
+    pub fn has_lost_rules(&self) -> bool {
+        firewall::table_exists(&firewall::table_name(&self.shared.config.bridge)).is_ok_and(|there| !there)
+    }
+
     /// Restores forwarding, packet rules and routes, which other programs may have changed.
     ///
     /// # Errors
@@ -413,8 +419,7 @@ impl Network {
     pub fn repair(&self) -> Result<(), NetError> {
         // The next two calls run without the lock, because iptables waits while another program changes the rules.
         let prepared = self.shared.prepare_machine();
-        let were_gone =
-            firewall::table_exists(&firewall::table_name(&self.shared.config.bridge)).is_ok_and(|there| !there);
+        let were_gone = self.has_lost_rules();
         let repaired = self.shared.update_others(OtherNodes::distrust_rules);
         let mut state = self.shared.lock();
         state.rules_outcome = match (&prepared, &repaired) {

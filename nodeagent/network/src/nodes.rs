@@ -62,7 +62,7 @@ pub(crate) struct OtherNodes {
     netlink: Netlink,
     /// A change takes effect with the next [`OtherNodes::update`].
     pub(crate) view: ClusterView,
-    encryption: Encryption,
+    pub(crate) encryption: Encryption,
     rules: NodeRules,
     /// Whether the kernel is known to have `rules`.
     has_rules: bool,
@@ -240,6 +240,7 @@ impl OtherNodes {
             stage: if problem.is_some() || lacks_nodes { Stage::Off } else { wanted },
             problem,
             implementation: self.encryption.implementation(),
+            key: self.encryption.key(),
             paths: verdict::notable(paths),
         }
     }

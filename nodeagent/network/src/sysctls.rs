@@ -28,6 +28,18 @@ pub(super) fn set_for_link(link: &str, name: &str, value: u64) -> io::Result<()>
     fs::write(&file, value.to_string()).map_err(|error| failed("set", &file, &error))
 }
 
+/// Makes the reverse path filter loose (2), if it is strict (1) on any link. The kernel takes the larger of the values
+/// of a link and of `all`.
+pub(super) fn loosen_reverse_path_filter() -> io::Result<()> {
+    let links = Path::new(NET).join("ipv4/conf");
+    let has_mode = |link: &Path, mode| read(&link.join("rp_filter")).is_ok_and(|found| found == mode);
+    if !has_mode(&links.join("all"), 2) && fs::read_dir(&links)?.flatten().any(|link| has_mode(&link.path(), 1)) {
+        set_for_link("all", "rp_filter", 2)?;
+        tracing::info!("encryption needs a loose reverse path filter: net.ipv4.conf.all.rp_filter is now 2");
+    }
+    Ok(())
+}
+
 /// Prepares the tracking of connections for Services. The parameters exist only after the first NAT rule.
 pub(super) fn tune_conntrack() -> io::Result<()> {
     let processors = std::thread::available_parallelism().map_or(1, usize::from);

@@ -14,8 +14,8 @@ const LOOKUP_TIMEOUT: Duration = Duration::from_secs(1);
 /// The way from pods to an API server.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) enum WayToApi {
-    /// The node reaches the TLS port at this address.
-    Direct(SocketAddrV4),
+    /// The node has a route to the TLS port at this address. The agent's URL may lead there too.
+    Direct { server: SocketAddrV4, is_way_of_agent: bool },
     /// The node has no IPv4 route to the server. The pod network leads to the node that has one of these addresses.
     ThroughNode(Vec<SocketAddr>),
 }
@@ -27,10 +27,13 @@ pub(super) async fn find(server: &str, running: &ApiServers, node_ip: IpAddr) ->
     let second = advertised.and_then(|first| running.second_addresses.get(first));
     let names =
         server.strip_prefix("https://").into_iter().chain(advertised.into_iter().chain(second).map(String::as_str));
-    let mut addresses = Vec::new();
+    let (mut addresses, mut of_url) = (Vec::new(), Vec::new());
     for name in Vec::from_iter(names) {
         if let Ok(Ok(found)) = timeout(LOOKUP_TIMEOUT, lookup_host(name)).await {
             addresses.extend(found);
+        }
+        if server.strip_prefix("https://") == Some(name) && of_url.is_empty() {
+            of_url.clone_from(&addresses);
         }
         if addresses.iter().any(|address| address.is_ipv4() && !address.ip().is_loopback() && has_route(address.ip())) {
             break;
@@ -41,9 +44,9 @@ pub(super) async fn find(server: &str, running: &ApiServers, node_ip: IpAddr) ->
         Some(direct) if IpAddr::V4(*direct.ip()) == node_ip && !ip::is_own(node_ip) => {
             let local = SocketAddrV4::new(Ipv4Addr::LOCALHOST, direct.port());
             let is_here = matches!(timeout(LOOKUP_TIMEOUT, TcpStream::connect(local)).await, Ok(Ok(_)));
-            WayToApi::Direct(if is_here { local } else { direct })
+            WayToApi::Direct { server: if is_here { local } else { direct }, is_way_of_agent: false }
         }
-        Some(direct) => WayToApi::Direct(direct),
+        Some(direct) => WayToApi::Direct { server: direct, is_way_of_agent: of_url.contains(&direct.into()) },
         None => {
             // The machine of this server may be no node, and that of another server may be one.
             addresses.extend(running.addresses.iter().filter_map(|other| other.parse::<SocketAddr>().ok()));

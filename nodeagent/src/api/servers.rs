@@ -27,6 +27,9 @@ struct ServerRecord {
     addresses: Vec<String>,
     /// The service address that pods call, and the server to which the node forwards these calls.
     forward: Option<(SocketAddrV4, SocketAddrV4)>,
+    /// See [`ApiForward::is_way_of_agent`].
+    #[serde(default)]
+    is_way_of_agent: bool,
 }
 
 /// The API servers that the agent has learned of.
@@ -55,7 +58,8 @@ impl KnownServers {
     /// Where the node forwards the API calls of pods. `None` if no server is known for them.
     #[must_use]
     pub fn forward(&self) -> Option<ApiForward> {
-        lock(&self.record).forward.map(|(service, server)| ApiForward { service, server })
+        let ServerRecord { forward, is_way_of_agent, .. } = *lock(&self.record);
+        forward.map(|(service, server)| ApiForward { service, server, is_way_of_agent })
     }
 
     /// Records the list of running servers that the API server at the URL `server` has sent. The first address in the
@@ -64,8 +68,9 @@ impl KnownServers {
         let service = running.service_address.parse().ok().map(|address| SocketAddrV4::new(address, SERVICE_PORT));
         let way = if running.addresses.is_empty() { None } else { Some(forward::find(server, running, node_ip).await) };
         let old = lock(&self.record).clone();
+        let is_way_of_agent = service.is_some() && matches!(way, Some(WayToApi::Direct { is_way_of_agent: true, .. }));
         let (forward, through_node) = match way {
-            Some(WayToApi::Direct(direct)) => (service.zip(Some(direct)).or(old.forward), None),
+            Some(WayToApi::Direct { server, .. }) => (service.zip(Some(server)).or(old.forward), None),
             Some(WayToApi::ThroughNode(addresses)) => {
                 tracing::info!(
                     server,
@@ -76,7 +81,8 @@ impl KnownServers {
             None => (None, None),
         };
         *lock(&self.through_node) = through_node;
-        self.keep(ServerRecord { addresses: merge_addresses(&old.addresses, &in_family_of(server, running)), forward });
+        let addresses = merge_addresses(&old.addresses, &in_family_of(server, running));
+        self.keep(ServerRecord { addresses, forward, is_way_of_agent });
     }
 
     /// Leads the API calls of pods to the node of an API server, if this machine has no IPv4 route to the server.

@@ -1,7 +1,7 @@
 //! Finds this node's IP addresses, those at which other nodes reach it.
 
 use std::io;
-use std::net::{IpAddr, Ipv4Addr, ToSocketAddrs};
+use std::net::{IpAddr, Ipv4Addr, SocketAddr, ToSocketAddrs};
 
 use minipod_component_base::ip;
 use minipod_proto::encryption::MAX_ADDRESSES;
@@ -11,7 +11,14 @@ use minipod_proto::encryption::MAX_ADDRESSES;
 /// # Errors
 /// When the server's name cannot be resolved, or there is no route.
 pub fn address_towards(server: &str) -> io::Result<IpAddr> {
-    choose(&sources_towards(server)?, &ip::default_addresses()).ok_or_else(|| io::ErrorKind::NetworkUnreachable.into())
+    addresses_towards(server).map(|(node_ip, _)| node_ip)
+}
+
+/// As [`address_towards`]. Also returns the source addresses of the routes to all addresses of the server.
+pub(super) fn addresses_towards(server: &str) -> io::Result<(IpAddr, Vec<IpAddr>)> {
+    let targets = host_and_port(server).to_socket_addrs()?;
+    let sources: Vec<IpAddr> = targets.filter_map(|target| ip::address_towards(target.ip())).collect();
+    Ok((choose(&sources, &ip::default_addresses()).ok_or(io::ErrorKind::NetworkUnreachable)?, sources))
 }
 
 /// Chooses among the source addresses of the routes to the server, and then those of the default routes. IPv4 comes
@@ -24,9 +31,13 @@ fn choose(towards_server: &[IpAddr], defaults: &[IpAddr]) -> Option<IpAddr> {
 
 /// The machine's own addresses at which other nodes may reach it, the most likely first. `node_ip` may belong to a
 /// router. The API server takes a node that calls from any other address for one behind NAT.
+///
+/// This function looks up no name, because the agent's other tasks would wait. `sources` are known from an earlier
+/// lookup.
 #[must_use]
-pub fn own_addresses(node_ip: IpAddr, server: Option<&str>) -> Vec<IpAddr> {
-    let towards_server = server.and_then(|server| sources_towards(server).ok()).unwrap_or_default();
+pub fn own_addresses(node_ip: IpAddr, server: Option<&str>, sources: Vec<IpAddr>) -> Vec<IpAddr> {
+    let target = server.and_then(|server| host_and_port(server).parse::<SocketAddr>().ok());
+    let towards_server = target.and_then(|target| ip::address_towards(target.ip())).into_iter().chain(sources);
     let mut own = Vec::new();
     for address in [node_ip.to_canonical()].into_iter().chain(towards_server).chain(ip::default_addresses()) {
         if own.len() < MAX_ADDRESSES && !own.contains(&address) && is_for_others(address) {
@@ -42,10 +53,14 @@ pub fn is_for_others(address: IpAddr) -> bool {
     !address.is_loopback() && !address.is_unspecified() && !address.is_multicast() && ip::is_own(address)
 }
 
-/// The source addresses of the routes to the addresses of a server.
-fn sources_towards(server: &str) -> io::Result<Vec<IpAddr>> {
-    let target = server.split_once("://").map_or(server, |(_, rest)| rest).trim_end_matches('/');
-    Ok(target.to_socket_addrs()?.filter_map(|address| ip::address_towards(address.ip())).collect())
+/// Whether the node should look for another address. `defaults` gives the source addresses of the default routes. At a
+/// boot, a machine may get its IPv6 address before its IPv4 address.
+pub(super) fn is_outdated(node_ip: IpAddr, is_usable: bool, defaults: impl FnOnce() -> Vec<IpAddr>) -> bool {
+    !is_usable || (node_ip.is_ipv6() && defaults().iter().any(IpAddr::is_ipv4))
+}
+
+fn host_and_port(server: &str) -> &str {
+    server.split_once("://").map_or(server, |(_, rest)| rest).trim_end_matches('/')
 }
 
 #[cfg(test)]
@@ -71,13 +86,27 @@ mod tests {
     }
 
     #[test]
+    fn an_ipv6_address_gives_way_to_a_late_ipv4_address() {
+        let [ipv4, ipv6] = ["192.0.2.5", "2001:db8::5"].map(|text| text.parse::<IpAddr>().expect("an address"));
+        for (node_ip, is_usable, defaults, want) in [
+            (ipv6, true, vec![ipv4, ipv6], true),
+            (ipv6, true, vec![ipv6], false),
+            (ipv4, true, vec![ipv4, ipv6], false),
+            (ipv4, false, vec![], true),
+        ] {
+            assert_eq!(is_outdated(node_ip, is_usable, || defaults.clone()), want, "{node_ip} and {defaults:?}");
+        }
+    }
+
+    #[test]
     fn a_node_beside_its_server_names_only_addresses_for_others() {
         let (server, defaults) = ("http://127.0.0.1:7650", ip::default_addresses());
         let first = defaults.first().copied().unwrap_or(Ipv4Addr::LOCALHOST.into());
         assert_eq!(address_towards(server).expect("an address"), first);
         // The last one is an address of TEST-NET-1, which no machine has.
         for stated in ["127.0.0.1", "0.0.0.0", "192.0.2.1"] {
-            assert_eq!(own_addresses(stated.parse().expect("an address"), Some(server)), defaults, "{stated}");
+            let own = own_addresses(stated.parse().expect("an address"), Some(server), Vec::new());
+            assert_eq!(own, defaults, "{stated}");
         }
     }
 }

@@ -38,13 +38,13 @@ impl OwnPeer {
         }
     }
 
-    /// The value of `status.network`.
+    /// The value of `status.network`. The key of the report counts, because the key's file may have changed.
     #[must_use]
     pub fn status(&self, report: &EncryptionReport) -> v1::NodeNetwork {
         v1::NodeNetwork {
             stage: EncryptionStage::from(report.stage).into(),
             problem: report.problem.iter().flat_map(|problem| problem.chars()).take(MAX_PROBLEM_CHARS).collect(),
-            public_key: self.key.map(|key| key.to_string()).unwrap_or_default(),
+            public_key: report.key.or(self.key).map(|key| key.to_string()).unwrap_or_default(),
             port: self.port.into(),
             addresses: self.addresses.iter().map(IpAddr::to_string).collect(),
             is_behind_nat: self.is_behind_nat,
@@ -83,7 +83,7 @@ impl DampedReport {
     /// Takes the network's report.
     pub(super) fn note(&mut self, report: EncryptionReport) -> ReportUrgency {
         self.latest = report;
-        let summary = |report: &EncryptionReport| (report.wanted, report.stage, report.implementation);
+        let summary = |report: &EncryptionReport| (report.wanted, report.stage, report.implementation, report.key);
         if summary(&self.latest) != summary(&self.shown) || self.latest.problem != self.shown.problem {
             ReportUrgency::Now
         } else if self.latest.paths == self.shown.paths {
@@ -144,6 +144,15 @@ mod tests {
         assert!(reports.show_latest());
         reports.note_registration(Stage::On);
         assert_eq!(reports.without_peers, None, "a new session must not make the node wait");
+    }
+
+    #[test]
+    fn the_status_has_the_key_that_the_node_encrypts_with() {
+        let (read, used) = (PublicKey([1; 32]), PublicKey([2; 32]));
+        let peer = OwnPeer { key: Some(read), ..OwnPeer::default() };
+        for (key, want) in [(None, read), (Some(used), used)] {
+            assert_eq!(peer.status(&EncryptionReport { key, ..Default::default() }).public_key, want.to_string());
+        }
     }
 
     #[test]

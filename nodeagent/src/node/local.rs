@@ -6,13 +6,14 @@ use std::path::PathBuf;
 use std::sync::{Arc, Mutex};
 
 use minipod_client::Servers;
+use minipod_component_base::ip::default_addresses;
 use minipod_proto::conditions::of_other_cluster;
 use minipod_proto::v1::{
     DaemonEndpoint, EventReport, Node, NodeDaemonEndpoints, NodeGateway, NodeMovingAddresses, NodeStatus, RefusedPort,
     Taint,
 };
 
-use super::address::{address_towards, is_for_others, own_addresses};
+use super::address::{addresses_towards, is_for_others, is_outdated, own_addresses};
 use super::encryption::OwnPeer;
 use super::lock;
 use super::machine::Machine;
@@ -55,12 +56,17 @@ impl NodeSettings {
     /// # Errors
     /// When there is no route to any API server.
     pub fn find_ip(&self) -> std::io::Result<IpAddr> {
+        self.find_addresses().map(|(ip, _)| ip)
+    }
+
+    /// The node's IP address, and the source addresses that the search for it has found.
+    fn find_addresses(&self) -> std::io::Result<(IpAddr, Vec<IpAddr>)> {
         if let Some(stated) = self.stated_ip {
-            return Ok(stated);
+            return Ok((stated, Vec::new()));
         }
         let mut found = Err(std::io::ErrorKind::NotFound.into());
         for server in self.servers.as_slice() {
-            found = address_towards(server);
+            found = addresses_towards(server);
             if found.is_ok() {
                 break;
             }
@@ -143,11 +149,12 @@ impl LocalNode {
     /// Determines this node's IP addresses again. They may have changed, or the agent may have started before the
     /// machine's network. `server` is the URL of the API server at which the node is about to register.
     pub fn refresh_ip(&self, server: Option<&str>) {
-        let Some(ip) = self.settings.find_ip().ok().or_else(|| address_towards(server?).ok()) else { return };
+        let found = self.settings.find_addresses().ok().or_else(|| addresses_towards(server?).ok());
+        let Some((ip, sources)) = found else { return };
         let before = std::mem::replace(&mut *lock(&self.ip), ip);
         self.inputs.network.set_node_ip(ip);
         if server.is_some() || before != ip {
-            let addresses = own_addresses(ip, server);
+            let addresses = own_addresses(ip, server, sources);
             lock(&self.peer).addresses = addresses;
         }
     }
@@ -167,8 +174,8 @@ impl LocalNode {
             return false;
         }
         // The agent refreshes its address whenever it connects and registers. But an agent on the API server's machine
-        // stays connected when the machine's network changes. So an unusable address is also refreshed here.
-        if !is_for_others(self.ip()) {
+        // stays connected when the machine's network changes. So an outdated address is also refreshed here.
+        if is_outdated(self.ip(), is_for_others(self.ip()), default_addresses) {
             // Without a network, the lookup of the API server's name can take long. The lookup must not delay the
             // heartbeats, so it runs in the background. The next measurement uses the new address.
             let node = Arc::clone(self);

@@ -237,7 +237,19 @@ impl NodeServices {
                 }
             }
         };
-        tokio::join!(following, resolving);
+        // Without the rules, packets for the external address of a Service would leave in plain text.
+        let guarding = async {
+            loop {
+                self.network.next_check_of_rules().await;
+                let services = Arc::clone(self);
+                let has_lost_rules = move || lock(&services.followers).rules.has_lost_rules();
+                // An error means that the agent is ending.
+                if tokio::task::spawn_blocking(has_lost_rules).await.unwrap_or_default() {
+                    self.changed.notify_one();
+                }
+            }
+        };
+        tokio::join!(following, resolving, guarding);
     }
 
     /// Makes the node follow the present state.

@@ -4,6 +4,7 @@ use std::hash::{BuildHasher as _, RandomState};
 use std::io;
 use std::net::{IpAddr, SocketAddr, SocketAddrV4, UdpSocket};
 use std::os::fd::{AsFd as _, AsRawFd as _};
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::mpsc::{self, Receiver, SyncSender, TryRecvError};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::thread::{self, JoinHandle};
@@ -37,7 +38,6 @@ const ALARM_EVERY: Duration = Duration::from_secs(10);
 /// Keeps the device's peers and the paths to them. Dropping it ends the thread and leaves the device as it is.
 #[derive(Debug)]
 pub(crate) struct PathKeeper {
-    device: Arc<Device>,
     /// The thread ends when this sender is gone.
     requests: Option<SyncSender<Request>>,
     shared: Arc<Shared>,
@@ -49,6 +49,7 @@ struct Shared {
     /// Wakes the thread for a request.
     wake: EventFd,
     report: Mutex<Vec<PathReport>>,
+    has_failed: AtomicBool,
 }
 
 /// A call of [`PathKeeper::set_peers`].
@@ -72,10 +73,10 @@ impl PathKeeper {
         let echoes = EchoSocket::open(probe_address(pod_cidr))?;
         setsockopt(&echoes, sockopt::BindToDevice, &device.name().into())?;
         let wake = EventFd::from_flags(EfdFlags::EFD_CLOEXEC | EfdFlags::EFD_NONBLOCK)?;
-        let shared = Arc::new(Shared { wake, report: Mutex::default() });
+        let shared = Arc::new(Shared { wake, report: Mutex::default(), has_failed: AtomicBool::new(false) });
         let worker = Worker {
             paths: Paths::new(RandomState::new().hash_one(()) as u32),
-            device: Arc::clone(&device),
+            device,
             netlink: Netlink::open()?,
             hellos,
             echoes,
@@ -86,7 +87,7 @@ impl PathKeeper {
         // Each caller waits for its answer, so one place is enough.
         let (requests, received) = mpsc::sync_channel(1);
         let thread = thread::Builder::new().name("path-keeper".to_owned()).spawn(move || worker.run(&received))?;
-        Ok(Self { device, requests: Some(requests), shared, thread: Some(thread) })
+        Ok(Self { requests: Some(requests), shared, thread: Some(thread) })
     }
 
     /// Gives the device exactly these peers, and returns when it has them. It also reads the device's MTU and the
@@ -106,19 +107,17 @@ impl PathKeeper {
         self.shared.report.lock().unwrap_or_else(PoisonError::into_inner).clone()
     }
 
-    /// Ends the thread and the keep-alives. The device still carries packets on the present paths.
-    pub(crate) fn freeze(self) -> io::Result<()> {
-        let device = Arc::clone(&self.device);
-        drop(self);
-        let kept_alive = device.peers()?.into_iter().filter(|peer| peer.keepalive_s != 0);
-        let changes = kept_alive.map(|peer| PeerChange::Set {
-            key: peer.key,
-            endpoint: None,
-            keepalive_s: Some(0),
-            allow: vec![],
-        });
-        device.apply(&changes.collect::<Vec<_>>())
+    /// Whether the thread has reported a failure of the device since the last call.
+    pub(crate) fn take_failure(&self) -> bool {
+        self.shared.has_failed.swap(false, Ordering::Relaxed)
     }
+}
+
+/// Ends the keep-alives of a device without a keeper. The device still carries packets on the present paths.
+pub(super) fn stop_keepalives(device: &Device) -> io::Result<()> {
+    let kept_alive = device.peers()?.into_iter().filter(|peer| peer.keepalive_s != 0);
+    let stop = |key| PeerChange::Set { key, endpoint: None, keepalive_s: Some(0), allow: vec![] };
+    device.apply(&kept_alive.map(|peer| stop(peer.key)).collect::<Vec<_>>())
 }
 
 impl Drop for PathKeeper {
@@ -162,6 +161,7 @@ impl Worker {
                     next_alarm = Instant::now() + ALARM_EVERY;
                     tracing::warn!(%error, "the agent cannot keep the paths to other nodes");
                     // The callback makes the agent repair the device and give it its peers again.
+                    self.shared.has_failed.store(true, Ordering::Relaxed);
                     (self.changed)();
                 }
                 let _ = wait_for_input([self.shared.wake.as_fd()], Some(RETRY_AFTER));

@@ -36,4 +36,5 @@ pub(crate) mod verdict;
 
 pub use key::{NodeKey, PublicKey};
 pub use peer::Peer;
+pub use saved::VIEW_FILE;
 pub use stage::{EncryptionReport, Stage};

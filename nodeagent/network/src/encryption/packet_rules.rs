@@ -8,8 +8,9 @@ use std::net::Ipv4Addr;
 
 use super::Stage;
 use super::peer::HELPER_RANGE;
-use crate::Cidr;
 use crate::firewall::set_of;
+use crate::machine_rules::SERVICE_MARK;
+use crate::{ApiForward, Cidr};
 
 /// A bit of the packet mark: the packet goes to a node's address without encryption. Like the next two bits, it is none
 /// that kube-proxy, Tailscale or the agent's probes use.
@@ -35,18 +36,19 @@ pub(crate) struct EncryptionRules {
     pub(super) private_address: Option<Ipv4Addr>,
     /// The InternalIPs of the other nodes.
     pub(super) nodes: BTreeSet<Ipv4Addr>,
+    /// If false, any address outside of `nodes` may belong to a node too.
+    pub(super) knows_nodes: bool,
 }
 
 impl EncryptionRules {
-    /// The first rules of the chain that masquerades. A peer accepts only this node's own addresses as senders, and
-    /// pods keep theirs.
+    /// The first rules of the chain that masquerades. Pods keep their addresses, and the machine's connections get
+    /// that of the bridge.
     pub(crate) fn source_rules(&self) -> String {
         let Self { device, pod_cidr, .. } = self;
-        let not_own = self.address.map(|address| format!("ip saddr != {address} ")).unwrap_or_default();
         let gateway = pod_cidr.gateway();
         format!(
             r#"        oifname "{device}" ip saddr {pod_cidr} return
-        oifname "{device}" ip saddr != {HELPER_RANGE} {not_own}fib saddr type local snat to {gateway}
+        oifname "{device}" ip saddr != {HELPER_RANGE} fib saddr type local snat to {gateway}
 "#
         )
     }
@@ -65,10 +67,13 @@ impl EncryptionRules {
     ///
     /// Chain `wg_output`: the machine's own connections are encrypted if a Service has chosen their receiver.
     ///
+    /// In both chains, pods and Services open no connection to another machine while the nodes are unknown. And the
+    /// calls of pods to the API, which are TLS, take the agent's way: it needs no agent on the server's machine.
+    ///
     /// Chain `wg_forward`: a peer cannot use this node as a way out, and a pod of a relay cannot speak for other nodes.
     ///
     /// Chain `wg_leaving`: in the stage On, it drops the packets that deleted routing rules would let out.
-    pub(crate) fn commands(&self, table: &str) -> String {
+    pub(crate) fn commands(&self, table: &str, api: Option<ApiForward>) -> String {
         let Self { stage, bridge, device, pod_cidr, cluster_cidr, .. } = self;
         // A rule of a later stage becomes a comment.
         let from = |first: Stage| if *stage >= first { "" } else { "# " };
@@ -85,6 +90,16 @@ impl EncryptionRules {
         let inside = format!(r#"{{ "{bridge}", "{device}" }}"#);
         let secret = format!(r#"{{ "{device}", "lo" }}"#);
         let either_mark = DEVICE_MARK | ARRIVED_MARK;
+        let (mut unknown, mut api_call, mut api_accept) = (String::new(), String::new(), String::new());
+        if !self.knows_nodes && *stage >= Stage::Sending {
+            let new = format!("ct status & confirmed == 0 ip daddr != {cluster_cidr} ip daddr != @nodes");
+            let senders = [format!("ip saddr {pod_cidr}"), format!("ct status dnat meta mark & {SERVICE_MARK} != 0")];
+            unknown = senders.map(|sender| format!("{new} {sender} fib daddr type != local drop")).join("; ");
+        }
+        if let Some(api) = api.filter(|api| api.is_way_of_agent) {
+            let new = format!("ct status & confirmed == 0 ct original ip daddr {}", api.service.ip());
+            (api_call, api_accept) = (format!("{new} {plain}"), format!("{new} accept"));
+        }
         format!(
             r#"table ip {table} {{
     set nodes {{ type ipv4_addr; }}
@@ -106,14 +121,18 @@ impl EncryptionRules {
         type filter hook prerouting priority -90; policy accept;
         iifname "{device}" ct direction original ct mark set ct mark | {ARRIVED_MARK}
         {on}iifname != {secret} ct direction reply ct mark & {DEVICE_MARK} != 0 drop
+        {unknown}
         ip daddr != @nodes accept
+        {api_call}
         iifname != {inside} ct status & dnat == 0 {plain}
         goto wg_choice
     }}
     chain wg_output {{
         type route hook output priority -90; policy accept;
         ip daddr {HELPER_RANGE} oifname != {secret} ct mark & {ARRIVED_MARK} != 0 drop
+        {unknown}
         ip daddr != @nodes accept
+        {api_call}
         {sending}ct status & (dnat | confirmed) == dnat {encrypt}
         goto wg_choice
     }}
@@ -130,6 +149,7 @@ impl EncryptionRules {
         {to_public}
         oifname "{device}" tcp flags syn tcp option maxseg size set rt mtu
         oifname "{device}" ip daddr @nodes ct direction original ct mark set ct mark | {DEVICE_MARK}
+        {api_accept}
         {on}oifname {secret} accept
         {on}ct direction original ct mark & {DEVICE_MARK} != 0 drop
         {on}ip daddr @nodes ct status & (dnat | confirmed) == dnat drop

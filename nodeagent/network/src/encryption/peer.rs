@@ -55,21 +55,31 @@ pub(crate) fn probe_address(pod_cidr: Cidr) -> Ipv4Addr {
     link_address(pod_cidr) | Ipv4Addr::new(0, 0, 0, 1)
 }
 
+/// Whether packets for this address can mean another machine. `pod_cidr` is that of this node.
+pub(super) fn can_be_of_node(ip: Ipv4Addr, pod_cidr: Cidr, cluster_cidr: Option<Cidr>) -> bool {
+    let is_taken = [pod_cidr, HELPER_RANGE].into_iter().chain(cluster_cidr).any(|range| range.contains(ip));
+    !is_taken && !ip.is_loopback() && !ip.is_unspecified() && !ip.is_multicast()
+}
+
 /// The InternalIP of each peer, in the order of `peers`, if it is in the peer's range set. A node chooses that address
 /// itself, so it must not get the packets of another node or of a pod by it. Two homes may also use the same address.
+/// A relay is trusted with the packets of others, so it keeps its address against nodes that are no relays.
 pub(crate) fn carried_addresses(own: &OwnNode, peers: &[Peer]) -> Vec<Option<Ipv4Addr>> {
-    let mut holders: BTreeMap<IpAddr, u32> = BTreeMap::new();
-    for address in peers.iter().filter_map(|peer| peer.address).chain(own.address) {
-        *holders.entry(address).or_default() += 1;
+    // For each address, the number of peers that have it, and the number of relays among them.
+    let mut holders: BTreeMap<Option<IpAddr>, (u32, u32)> = BTreeMap::new();
+    for peer in peers {
+        let (all, relays) = holders.entry(peer.address).or_default();
+        (*all, *relays) = (*all + 1, *relays + u32::from(peer.is_relay));
     }
     // The cluster's range may be unknown, and a node may still have a range of a former cluster.
-    let pod_cidrs: BTreeSet<Cidr> =
-        peers.iter().map(|peer| peer.pod_cidr).chain([own.pod_cidr, HELPER_RANGE]).chain(own.cluster_cidr).collect();
+    let pod_cidrs: BTreeSet<Cidr> = peers.iter().map(|peer| peer.pod_cidr).collect();
     let prefixes: BTreeSet<u8> = pod_cidrs.iter().map(|range| range.prefix).collect();
     let carried = peers.iter().map(|peer| {
-        let Some(IpAddr::V4(ip)) = peer.address.filter(|address| holders[address] == 1) else { return None };
-        let is_taken = prefixes.iter().any(|prefix| pod_cidrs.contains(&Cidr::around(ip, *prefix)));
-        (!is_taken && !ip.is_loopback() && !ip.is_unspecified() && !ip.is_multicast()).then_some(ip)
+        let (all, relays) = holders[&peer.address];
+        let is_holder = peer.address != own.address && (all == 1 || (peer.is_relay && relays == 1));
+        let Some(IpAddr::V4(ip)) = peer.address.filter(|_| is_holder) else { return None };
+        let is_of_pod = prefixes.iter().any(|prefix| pod_cidrs.contains(&Cidr::around(ip, *prefix)));
+        (!is_of_pod && can_be_of_node(ip, own.pod_cidr, own.cluster_cidr)).then_some(ip)
     });
     carried.collect()
 }

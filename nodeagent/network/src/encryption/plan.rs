@@ -11,7 +11,7 @@ use netlink_packet_route::rule::RuleAction;
 
 use super::ip_rules::{IpRule, Tables};
 use super::packet_rules::{DEVICE_MARK, EncryptionRules, PLAIN_MARK};
-use super::peer::{HELPER_RANGE, OwnNode, carried_addresses};
+use super::peer::{HELPER_RANGE, OwnNode, can_be_of_node, carried_addresses};
 use super::saved::ClusterView;
 use super::{Peer, Stage};
 use crate::route_table::{AgentRoute, AgentRoutes, MAIN_TABLE, NextHop, RouteKey};
@@ -64,18 +64,31 @@ pub(crate) struct EncryptionPlan {
 }
 
 impl PlanInputs<'_> {
-    /// Whether the node with these pods is this machine too: another agent here, or a former self.
-    fn is_here(&self, pod_cidr: Cidr) -> bool {
-        pod_cidr.overlaps(self.config.pod_cidr) || self.addresses.contains_key(&pod_cidr.gateway())
+    /// Whether the node with these pods and this address is this machine too: another agent here, or a former self. A
+    /// link of another program may have the address of a node's bridge by chance.
+    fn is_here(&self, pod_cidr: Cidr, address: Option<IpAddr>) -> bool {
+        let has_bridge = self.addresses.contains_key(&pod_cidr.gateway());
+        pod_cidr.overlaps(self.config.pod_cidr) || (has_bridge && address.is_none_or(|address| self.is_own(address)))
+    }
+
+    fn is_own(&self, address: IpAddr) -> bool {
+        let is_on_link = matches!(address, IpAddr::V4(ip) if self.addresses.contains_key(&ip));
+        is_on_link || address.is_loopback() || self.view.address == Some(address)
     }
 
     /// The addresses of the other nodes that are neither this machine's nor those of pods.
     fn node_addresses(&self) -> BTreeSet<Ipv4Addr> {
-        let taken = [self.config.pod_cidr, HELPER_RANGE].into_iter().chain(self.cluster_cidr);
         let all = self.view.nodes().iter().filter_map(|node| node.plain_route()).map(|route| route.via);
-        let foreign = all.filter(|ip| !self.addresses.contains_key(ip) && self.view.address != Some((*ip).into()));
-        let usable = foreign.filter(|ip| !ip.is_loopback() && !ip.is_unspecified() && !ip.is_multicast());
-        usable.filter(|ip| !taken.clone().any(|range| range.contains(*ip))).collect()
+        let foreign = all.filter(|ip| !self.is_own((*ip).into()));
+        foreign.filter(|ip| can_be_of_node(*ip, self.config.pod_cidr, self.cluster_cidr)).collect()
+    }
+
+    /// The machine's address that gets the packets for the InternalIP, if the peers send these through their devices.
+    fn called_address(&self) -> Option<Ipv4Addr> {
+        let Some(IpAddr::V4(ip)) = self.view.address else { return None };
+        let is_shared = self.view.peers.iter().any(|peer| peer.address == self.view.address);
+        let called = self.private_address.or(self.addresses.contains_key(&ip).then_some(ip));
+        called.filter(|_| !is_shared && can_be_of_node(ip, self.config.pod_cidr, self.cluster_cidr))
     }
 }
 
@@ -83,7 +96,8 @@ pub(super) fn decide(inputs: &PlanInputs<'_>) -> EncryptionPlan {
     let PlanInputs { config, view, device, .. } = *inputs;
     let tables = Tables::of(&config.bridge);
     let cluster_cidr = inputs.cluster_cidr.unwrap_or(config.pod_cidr);
-    let peers: Vec<Peer> = view.peers.iter().filter(|peer| !inputs.is_here(peer.pod_cidr)).cloned().collect();
+    let peers: Vec<Peer> =
+        view.peers.iter().filter(|peer| !inputs.is_here(peer.pod_cidr, peer.address)).cloned().collect();
     let nodes = &inputs.node_addresses() | &inputs.departed;
     let is_sending = view.stage >= Stage::Sending;
 
@@ -91,7 +105,8 @@ pub(super) fn decide(inputs: &PlanInputs<'_>) -> EncryptionPlan {
     // address of the name server, and their packets would take the default route.
     let untranslated = view.service_cidr.into_iter().chain([Cidr::around(NAMESERVER, 32)]).filter(|_| is_sending);
     let open: Vec<_> = untranslated.map(|range| (MAIN_TABLE, range)).chain([(tables.helpers, HELPER_RANGE)]).collect();
-    let others = view.nodes().iter().map(|node| node.pod_cidr).filter(|pods| !inputs.is_here(*pods));
+    let others = view.nodes().iter().filter(|node| !inputs.is_here(node.pod_cidr, node.address));
+    let others = others.map(|node| node.pod_cidr);
     let pods = others.filter(|pods| !cluster_cidr.contains(pods.base)).chain([cluster_cidr]).filter(|_| is_sending);
     let closed = pods.map(|range| (MAIN_TABLE, range)).chain(open.iter().copied());
     let closed = closed.chain(nodes.iter().map(|ip| (tables.nodes, Cidr::around(*ip, 32))));
@@ -107,9 +122,12 @@ pub(super) fn decide(inputs: &PlanInputs<'_>) -> EncryptionPlan {
         for (table, destination) in open {
             routes.insert(RouteKey { table, destination, metric: better }, into_device);
         }
+        // A UDP server of the machine answers with the source of the route, and its client expects the called address.
+        let source = inputs.called_address().unwrap_or(own.pod_cidr.gateway());
+        let next_hop = NextHop::Device { link: index, source };
         for (peer, address) in peers.iter().zip(carried_addresses(&own, &peers)) {
             let route = AgentRoute { mtu: inputs.mtus.get(peer.name.as_str()).copied(), ..into_device };
-            pod_routes.insert(RouteKey::of_pods(peer.pod_cidr), route);
+            pod_routes.insert(RouteKey::of_pods(peer.pod_cidr), AgentRoute { next_hop, ..route });
             if let Some(ip) = address.filter(|ip| nodes.contains(ip)) {
                 routes
                     .insert(RouteKey { table: tables.nodes, destination: Cidr::around(ip, 32), metric: better }, route);
@@ -125,6 +143,7 @@ pub(super) fn decide(inputs: &PlanInputs<'_>) -> EncryptionPlan {
         address: if let Some(IpAddr::V4(ip)) = view.address { Some(ip) } else { None },
         private_address: inputs.private_address,
         nodes,
+        knows_nodes: view.nodes.is_some(),
     };
     EncryptionPlan {
         routes,
@@ -143,7 +162,7 @@ fn unreachable(inputs: &PlanInputs<'_>, peers: &[Peer]) -> BTreeMap<String, Stri
     let described = inputs.view.nodes().iter().filter_map(|node| {
         let reason = match node.pod_cidr {
             pods if pods.overlaps(own) => format!("pods of this node have addresses in {own}"),
-            pods if with_key.contains(&pods) || inputs.is_here(pods) => return None,
+            pods if with_key.contains(&pods) || inputs.is_here(pods, node.address) => return None,
             _ => format!("node {} has no key for WireGuard: upgrade its agent", node.name),
         };
         Some((node.name.clone(), node.describe(&reason)))
@@ -275,6 +294,21 @@ pub(super) mod tests {
         let taken = "10.42.0.0/24 at 192.0.2.2: pods of this node have addresses in 10.42.0.0/24";
         assert_eq!(Vec::from_iter(plan.unreachable.values()), [taken]);
         assert_eq!(fate(&plan, "192.0.2.0"), "plain", "the machine's own address");
+    }
+
+    #[test]
+    fn a_node_is_a_peer_although_another_link_has_the_address_of_its_bridge() {
+        assert_eq!(fate(&plan(Stage::On, true, &[peer(9)], &[]), "10.42.9.5"), "device");
+    }
+
+    #[test]
+    fn the_machine_answers_pods_from_an_address_that_the_peers_accept() {
+        for (other, want) in [(peer(2), [192, 0, 2, 0]), (Peer { address: peer(0).address, ..peer(2) }, [10, 42, 0, 1])]
+        {
+            let routes = plan(Stage::On, true, &[peer(1), other], &[]).pod_routes.expect("routes");
+            let next_hop = routes[&RouteKey::of_pods(peer(1).pod_cidr)].next_hop;
+            assert_eq!(next_hop, NextHop::Device { link: 7, source: want.into() });
+        }
     }
 
     #[test]

@@ -13,6 +13,9 @@ use serde::{Deserialize, Serialize};
 use super::{Peer, Stage};
 use crate::{Cidr, OtherNode};
 
+/// The name of the file in the agent's data directory.
+pub const VIEW_FILE: &str = "encryption.json";
+
 /// All that the node was told about the cluster's network.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
@@ -33,6 +36,11 @@ pub(crate) struct ClusterView {
 }
 
 impl ClusterView {
+    /// The view of a node that has lost its file. It must not guess that it may send plain text.
+    pub(super) fn lost() -> Self {
+        Self { stage: Stage::On, ..Self::default() }
+    }
+
     pub(crate) fn nodes(&self) -> &[OtherNode] {
         self.nodes.as_deref().unwrap_or_default()
     }
@@ -59,15 +67,15 @@ pub(super) struct ViewFile {
 }
 
 impl ViewFile {
-    /// A file that cannot be read counts as the stage On, because the node must not guess that it may send plain text.
+    /// A file that cannot be read counts as [`ClusterView::lost`].
     pub(super) fn read(data_dir: &Path) -> Self {
-        let path = data_dir.join("encryption.json");
+        let path = data_dir.join(VIEW_FILE);
         let content = match std::fs::read(&path).and_then(|bytes| Ok(serde_json::from_slice(&bytes)?)) {
             Ok(view) => Some(view),
             Err(error) if error.kind() == io::ErrorKind::NotFound => None,
             Err(error) => {
-                tracing::error!(file = %path.display(), %error, "pods reach no other node until an API server answers");
-                Some(ClusterView { stage: Stage::On, ..ClusterView::default() })
+                tracing::error!(file = %path.display(), %error, "pods may be cut off until an API server answers");
+                Some(ClusterView::lost())
             }
         };
         Self { path, content }
@@ -77,20 +85,19 @@ impl ViewFile {
         self.content.as_ref()
     }
 
-    /// Writes the file, if its content changes. `None` removes the file.
+    /// Writes the file, if its content changes or somebody has deleted it. `None` removes the file.
+    ///
+    /// Only a new stage waits for the disk, because the agent's heartbeats wait too, and each join changes the file. A
+    /// file that a power cut leaves empty counts as damaged.
     pub(super) fn write(&mut self, view: Option<&ClusterView>) -> Result<(), FileError> {
-        if view == self.content() {
+        if view == self.content() && (view.is_none() || self.path.exists()) {
             return Ok(());
         }
         let written = match view {
             Some(view) => serde_json::to_vec(view).map_err(io::Error::from).and_then(|bytes| {
-                replace(
-                    &self.path,
-                    &self.path.with_extension("draft"),
-                    &bytes,
-                    ReadableBy::Umask,
-                    Fsync::ContentAndName,
-                )
+                let is_same_stage = self.content().is_some_and(|old| old.stage == view.stage);
+                let fsync = if is_same_stage { Fsync::Nothing } else { Fsync::ContentAndName };
+                replace(&self.path, &self.path.with_extension("draft"), &bytes, ReadableBy::Umask, fsync)
             }),
             None => ignore_absence(std::fs::remove_file(&self.path)),
         };
@@ -124,6 +131,8 @@ mod tests {
         let mut file = ViewFile::read(dir.path());
         let view = ClusterView { stage: Stage::Prepared, peers: vec![peer(1)], ..ClusterView::default() };
         file.write(Some(&view)).expect("written");
+        std::fs::remove_file(&file.path).expect("removed");
+        file.write(Some(&view)).expect("written again");
         assert_eq!(stored(), Some(view));
         for damaged in ["", "{}", "{\"stage\":"] {
             std::fs::write(&file.path, damaged).expect("written");

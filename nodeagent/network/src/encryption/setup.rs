@@ -10,20 +10,21 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use minipod_component_base::report::chain;
+use nix::errno::Errno;
 
 use super::device::{self, Device};
 use super::ip_rules::{self, Tables};
-use super::keeper::PathKeeper;
+use super::keeper::{PathKeeper, stop_keepalives};
 use super::paths::{PathReport, PathState};
 use super::peer::{HELPER_RANGE, OwnNode};
 use super::plan::{self, DeviceFacts, EncryptionPlan, PlanInputs};
 use super::saved::{ClusterView, ViewFile};
 use super::{NodeKey, PublicKey, Stage, link_settings, packet_rules};
 use crate::netlink::Netlink;
-use crate::requests::{PacketCounts, netlink_error, packet_counts};
-use crate::route_table::{self, AgentRoutes, NextHop, RouteKey};
+use crate::requests::{PacketCounts, is_errno, netlink_error, packet_counts};
+use crate::route_table::{self, AgentRoutes, MAIN_TABLE, NextHop, RouteKey};
 use crate::routes::LocalNode;
-use crate::{Cidr, NetConfig, NetError, firewall, machine_rules};
+use crate::{Cidr, NetConfig, NetError, firewall, machine_rules, sysctls};
 
 /// The agent removes a frozen device that has carried no packet for this time.
 const FROZEN_IDLE_TIME: Duration = Duration::from_secs(600);
@@ -45,11 +46,15 @@ struct OpenDevice {
 #[derive(Debug)]
 pub(crate) struct Encryption {
     file: ViewFile,
+    /// The key stays when somebody deletes its file.
+    key: Option<NodeKey>,
     device: Option<OpenDevice>,
     /// Whether the kernel may have a device, a route or a rule of encryption.
     is_in_kernel: bool,
     /// The addresses of removed nodes, each with the time at which this agent has noticed the removal.
     departed: BTreeMap<Ipv4Addr, Instant>,
+    /// The MTUs that the last update has given to the routes, by the name of the node.
+    mtus: BTreeMap<String, u32>,
     /// The first failure of the last update.
     problem: Option<String>,
 }
@@ -58,11 +63,12 @@ impl Encryption {
     /// Changes nothing. Also returns the view that an earlier agent has saved.
     pub(crate) fn open(netlink: &mut Netlink, config: &NetConfig) -> (Self, Option<ClusterView>) {
         let file = ViewFile::read(&config.data_dir);
-        let saved = file.content().cloned();
-        // The rules are there without a file if somebody has emptied the data directory.
-        let is_in_kernel =
-            saved.is_some() || ip_rules::read(netlink, Tables::of(&config.bridge)).is_ok_and(|rules| !rules.is_empty());
-        (Self { file, device: None, is_in_kernel, departed: BTreeMap::new(), problem: None }, saved)
+        // The rules are there without a file if somebody has deleted it. The inverted one exists from Sending on.
+        let rules = ip_rules::read(netlink, Tables::of(&config.bridge)).unwrap_or_default();
+        let saved = file.content().cloned().or(rules.iter().any(|rule| rule.is_inverted).then(ClusterView::lost));
+        let is_in_kernel = saved.is_some() || !rules.is_empty();
+        let (departed, mtus) = Default::default();
+        (Self { file, key: None, device: None, is_in_kernel, departed, mtus, problem: None }, saved)
     }
 
     /// The first step of an update: saves the view, and makes or freezes the device. Returns whether the node needs the
@@ -76,8 +82,9 @@ impl Encryption {
         }
         self.is_in_kernel = true;
         if let Err(error) = self.file.write(Some(view)) {
-            // Outdated peers cost only connections after a boot. An outdated stage would cost secrecy.
-            if self.file.content().is_none_or(|saved| saved.stage < view.stage) {
+            // With an outdated stage, a boot would send all packets in plain text. With outdated nodes, that holds only
+            // for packets to the new nodes' own addresses, as for nodes that join while this machine is off.
+            if self.file.content().is_none_or(|saved| saved.stage < view.stage.min(Stage::Sending)) {
                 self.note(chain(&error));
             } else {
                 tracing::warn!(error = chain(&error), "after a boot, this node may not know all other nodes");
@@ -97,7 +104,7 @@ impl Encryption {
         if config.pod_cidr.overlaps(HELPER_RANGE) {
             return Err(format!("encryption needs the range {HELPER_RANGE}: give the cluster another --cluster-cidr"));
         }
-        let key = NodeKey::load_or_create(&config.data_dir).map_err(|error| chain(&error))?;
+        let key = self.load_key(config)?;
         let device = Device::ensure(&key, config.wireguard_port, &config.bridge).map_err(|error| error.to_string())?;
         self.device.take_if(|open| open.device.index() != device.index());
         link_settings::set_addresses(netlink, &device, config.pod_cidr).map_err(|error| chain(&error))?;
@@ -109,18 +116,26 @@ impl Encryption {
             // A repair reports this failure, and tries again.
             let _ = machine_rules::add(machine_rules::for_encryption());
         }
-        Ok(())
+        // The routing rules lead the filter's lookup into the device, also for the packets that stay plain.
+        sysctls::loosen_reverse_path_filter().map_err(|error| format!("loosen the reverse path filter: {error}"))
+    }
+
+    fn load_key(&mut self, config: &NetConfig) -> Result<NodeKey, String> {
+        let key = self.key.take().map_or_else(|| NodeKey::load_or_create(&config.data_dir), Ok);
+        Ok(self.key.insert(key.map_err(|error| chain(&error))?).clone())
     }
 
     /// Freezes the device, if there is one. Returns whether it is still needed.
     fn keep_frozen(&mut self, netlink: &mut Netlink, config: &NetConfig) -> bool {
         self.device = self.device.take().or_else(|| {
             let device = Arc::new(Device::find(&config.bridge).ok()??);
-            let key = NodeKey::load_or_create(&config.data_dir).ok()?.public();
-            Some(OpenDevice { keeper: start_keeper(&device, config).ok(), device, key, idle: None })
+            Some(OpenDevice { device, key: self.load_key(config).ok()?.public(), keeper: None, idle: None })
         });
         let Some(open) = &mut self.device else { return false };
-        if let Some(Err(error)) = open.keeper.take().map(PathKeeper::freeze) {
+        open.keeper = None;
+        if open.idle.is_none()
+            && let Err(error) = stop_keepalives(&open.device)
+        {
             tracing::warn!(%error, "the WireGuard device may go on to send keep-alives");
         }
         let Some(counts) = packet_counts(netlink, open.device.name()) else { return false };
@@ -143,7 +158,8 @@ impl Encryption {
         let existing = route_table::read(netlink, |key| key.table == tables.nodes || key.is_of_pods())?;
         let routed = existing.keys().filter(|key| key.table == tables.nodes).map(|key| key.destination.base);
         let departed = still_departed(&mut self.departed, routed, view, Instant::now());
-        let paths = self.paths();
+        let mtus = path_mtus(&self.paths(), view, &existing);
+        self.mtus = mtus.iter().map(|(node, mtu)| ((*node).to_owned(), *mtu)).collect();
         let own_ipv4 = view.address.filter(IpAddr::is_ipv4);
         let plan = plan::decide(&PlanInputs {
             config,
@@ -157,9 +173,9 @@ impl Encryption {
             addresses: &local.addresses,
             private_address: own_ipv4.and_then(|public| link_settings::hop_to(netlink, public)?.source),
             departed,
-            mtus: path_mtus(&paths, view, &existing),
+            mtus,
         });
-        if let Some(open) = &self.device
+        if let Some(open) = self.device.as_ref().filter(|_| view.nodes.is_some())
             && let Err(error) = link_settings::set_mtu(netlink, &open.device, config, local, &plan.peers)
         {
             self.note(chain(&error));
@@ -168,6 +184,7 @@ impl Encryption {
     }
 
     /// The last step, after the packet rules: gives the plan to the kernel. Without a plan, it removes everything.
+    /// While the nodes are unknown, the device keeps the peers and the routes of an earlier agent.
     ///
     /// # Errors
     /// An error of netlink.
@@ -185,15 +202,23 @@ impl Encryption {
         }
         // Each part drops or encrypts packets by itself, so a failure of one must not keep the others out.
         let tables = Tables::of(&config.bridge);
-        let own_routes = set_routes(netlink, &plan.routes, |key| tables.owns(key));
+        let knows_nodes = view.nodes.is_some();
         let rules = ip_rules::set(netlink, tables, &plan.ip_rules);
-        if let Some((keeper, own)) = self.device.as_ref().and_then(|open| open.keeper.as_ref()).zip(plan.own)
+        // A kernel without routing rules has only the main table. It would put the routes to the nodes' addresses
+        // there, and cut the machine off.
+        let has_tables =
+            !matches!(&rules, Err(NetError::Netlink { source, .. }) if is_errno(source, Errno::EOPNOTSUPP));
+        let is_possible = |key: &RouteKey| tables.owns(key) && (has_tables || key.table == MAIN_TABLE);
+        let own_routes = set_routes(netlink, &plan.routes, is_possible, knows_nodes);
+        if knows_nodes
+            && let Some((keeper, own)) = self.keeper().zip(plan.own)
             && let Err(error) = keeper.set_peers(own, view.is_behind_nat, &plan.peers)
         {
             self.note(error.to_string());
         }
-        let pod_routes = plan.pod_routes.as_ref().map_or(Ok(()), |all| set_routes(netlink, all, RouteKey::is_of_pods));
-        if let Err(error) = own_routes.and(rules).and(pod_routes) {
+        let pod_routes =
+            plan.pod_routes.as_ref().map(|all| set_routes(netlink, all, RouteKey::is_of_pods, knows_nodes));
+        if let Err(error) = rules.and(own_routes).and(pod_routes.unwrap_or(Ok(()))) {
             self.note(chain(&error));
         }
         Ok(())
@@ -205,13 +230,34 @@ impl Encryption {
         }
         remove_from_kernel(netlink, bridge)?;
         firewall::nft(&packet_rules::removal(&firewall::table_name(bridge))).map_err(NetError::Rules)?;
-        self.file.write(None)?;
-        self.is_in_kernel = false;
+        // The plain routes must not wait for the disk. The next update tries again.
+        match self.file.write(None) {
+            Ok(()) => self.is_in_kernel = false,
+            Err(error) => tracing::warn!(error = chain(&error), "after a boot, this node may begin in a former stage"),
+        }
         Ok(())
     }
 
-    fn note(&mut self, problem: String) {
+    /// Records a failure of the present update.
+    pub(crate) fn note(&mut self, problem: String) {
         self.problem.get_or_insert(problem);
+    }
+
+    /// Whether the device has failed, or a path has another MTU than its routes.
+    pub(crate) fn needs_update(&self) -> bool {
+        let has_new_mtu =
+            |path: &PathReport| path.state == PathState::Works && path.mtu != self.mtus.get(&path.node).copied();
+        self.keeper().is_some_and(PathKeeper::take_failure)
+            || self.problem.is_some()
+            || self.paths().iter().any(has_new_mtu)
+    }
+
+    fn keeper(&self) -> Option<&PathKeeper> {
+        self.device.as_ref()?.keeper.as_ref()
+    }
+
+    pub(crate) fn key(&self) -> Option<PublicKey> {
+        self.key.as_ref().map(NodeKey::public)
     }
 
     /// Why the node has not reached its stage.
@@ -226,7 +272,7 @@ impl Encryption {
 
     /// The paths to all peers. A frozen device has none.
     pub(crate) fn paths(&self) -> Vec<PathReport> {
-        self.device.as_ref().and_then(|open| open.keeper.as_ref()).map(PathKeeper::report).unwrap_or_default()
+        self.keeper().map(PathKeeper::report).unwrap_or_default()
     }
 }
 
@@ -246,13 +292,18 @@ fn start_keeper(device: &Arc<Device>, config: &NetConfig) -> io::Result<PathKeep
     PathKeeper::start(Arc::clone(device), config.pod_cidr, move || changed.notify_one())
 }
 
+/// Sets the routes whose key is meant. Without `knows_nodes`, it removes only plain routes.
 fn set_routes(
     netlink: &mut Netlink,
     wanted: &AgentRoutes,
     is_meant: impl Fn(&RouteKey) -> bool,
+    knows_nodes: bool,
 ) -> Result<(), NetError> {
-    let existing = route_table::read(netlink, is_meant)?;
-    let refused = route_table::change(netlink, &existing, wanted)?.into_iter().next();
+    let existing = route_table::read(netlink, &is_meant)?;
+    let is_secret = |hop| matches!(hop, NextHop::Device { .. } | NextHop::Unreachable);
+    let kept = existing.iter().filter(|(_, route)| !knows_nodes && is_secret(route.next_hop));
+    let wanted = kept.chain(wanted).filter(|(key, _)| is_meant(key)).map(|(key, route)| (*key, *route)).collect();
+    let refused = route_table::change(netlink, &existing, &wanted)?.into_iter().next();
     refused.map_or(Ok(()), |(to, error)| Err(netlink_error("add the route to", &to.to_string(), error)))
 }
 
@@ -270,6 +321,9 @@ fn still_departed(
     view: &ClusterView,
     now: Instant,
 ) -> BTreeSet<Ipv4Addr> {
+    if view.nodes.is_none() {
+        return routed.collect();
+    }
     let present: BTreeSet<IpAddr> = view.nodes().iter().filter_map(|node| node.address).collect();
     let gone = routed.filter(|ip| !present.contains(&IpAddr::V4(*ip)));
     *departed = gone.map(|ip| (ip, departed.get(&ip).copied().unwrap_or(now))).collect();
@@ -316,5 +370,7 @@ mod tests {
             let closed = still_departed(&mut departed, routed.into_iter(), &view, start + Duration::from_secs(seconds));
             assert_eq!(!closed.is_empty(), want, "after {seconds} s");
         }
+        let late = start + Duration::from_secs(400);
+        assert_eq!(still_departed(&mut departed, routed.into_iter(), &ClusterView::lost(), late), routed.into());
     }
 }

@@ -3,6 +3,8 @@
 use minipod_proto::v1::{EncryptionStage, NodePath};
 use serde::{Deserialize, Serialize};
 
+use super::PublicKey;
+
 /// A stage between a plain and an encrypted pod network. Nodes in neighbouring stages reach each other.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub enum Stage {
@@ -54,6 +56,8 @@ pub struct EncryptionReport {
     pub problem: Option<String>,
     /// "kernel" or "wireguard-go". Empty without a WireGuard device.
     pub implementation: &'static str,
+    /// The key that the node encrypts with. `None` until it has needed one.
+    pub key: Option<PublicKey>,
     /// All paths that are broken, undecided, relayed or narrow, in that order. In [`Stage::Off`] these are plain paths,
     /// and otherwise those of WireGuard.
     pub paths: Vec<NodePath>,

@@ -3,10 +3,12 @@
 use std::net::IpAddr;
 use std::sync::PoisonError;
 
+use minipod_component_base::report::chain;
+
 use super::{Network, ProbeOutcome, Shared};
 use crate::encryption::{EncryptionReport, Peer, Stage};
 use crate::nodes::{NodeRules, OtherNode, OtherNodes};
-use crate::{Cidr, NetError, NodeRoute, Reachability, echo, firewall};
+use crate::{Cidr, NetError, NodeRoute, PortMapping, Protocol, Reachability, echo, firewall};
 
 impl Network {
     /// Sets the address that other nodes use for this node. It takes effect when the agent makes the routes the next
@@ -71,6 +73,18 @@ impl Network {
         self.shared.update_others(|_| {})
     }
 
+    /// Whether a change of the encrypted paths needs [`Network::restore_routes`]. Most changes concern only the report.
+    #[must_use]
+    pub fn needs_update(&self) -> bool {
+        self.shared.with_others(|others| others.encryption.needs_update()).unwrap_or_default()
+    }
+
+    /// Whether this `hostPort` would get the packets for the node's WireGuard device.
+    #[must_use]
+    pub fn takes_wireguard_port(&self, mapping: &PortMapping) -> bool {
+        self.shared.is_wireguard_port(mapping) && self.shared.lock().node_rules.encryption.is_some()
+    }
+
     /// Probes other nodes with echo requests over the pod network. Blocks for three seconds at most.
     ///
     /// # Errors
@@ -117,9 +131,31 @@ impl Shared {
         let updated = self.with_others(|others| {
             change(others);
             let cluster_cidr = self.lock().cluster;
-            others.update(&self.config, cluster_cidr, |rules| self.load_rules(rules))
+            let updated = others.update(&self.config, cluster_cidr, |rules| self.load_rules(rules));
+            if others.view.stage != Stage::Off {
+                let failure = updated.as_ref().err().filter(|error| !matches!(error, NetError::Unreachable { .. }));
+                if let Some(problem) = failure.map(|error| chain(error)).or_else(|| self.taken_port()) {
+                    others.encryption.note(problem);
+                }
+            }
+            updated
         });
         updated.unwrap_or(Ok(()))
+    }
+
+    fn is_wireguard_port(&self, mapping: &PortMapping) -> bool {
+        (mapping.protocol, mapping.host_port) == (Protocol::Udp, self.config.wireguard_port)
+            && !mapping.host_ip.is_some_and(|ip| ip.is_loopback())
+    }
+
+    /// The problem with a pod that has got WireGuard's port while the node was plain.
+    fn taken_port(&self) -> Option<String> {
+        let forward = self.lock().ports.all().into_iter().find(|forward| self.is_wireguard_port(&forward.mapping))?;
+        Some(format!(
+            "the pod at {} has WireGuard's UDP port {} as its hostPort: change that pod, or give the agent another \
+             port with --wireguard-port",
+            forward.pod_ip, self.config.wireguard_port
+        ))
     }
 
     fn load_rules(&self, rules: &NodeRules) -> std::io::Result<()> {

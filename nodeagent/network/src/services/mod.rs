@@ -178,4 +178,9 @@ impl ServiceRules {
         }
         Ok(())
     }
+
+    /// As [`ServiceRules::check`]. Returns whether this call has found the rules deleted.
+    pub fn has_lost_rules(&mut self) -> bool {
+        self.table.is_some() && self.check().is_ok() && self.table.is_none()
+    }
 }

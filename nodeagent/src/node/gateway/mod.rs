@@ -159,12 +159,17 @@ pub(super) fn lock_file(paths: &Paths) -> std::path::PathBuf {
     paths.gateway().join(files::LOCK)
 }
 
-/// Checks that a new `hostPort` takes no port from the gateway, also not while that restarts.
+/// Checks that a new `hostPort` takes no port from WireGuard or the gateway, also not while the gateway restarts.
 ///
 /// # Errors
 /// With the port, and the way to free it.
 pub fn check_host_port(paths: &Paths, network: &Network, mapping: &PortMapping) -> Result<(), String> {
     let port = mapping.host_port;
+    if network.takes_wireguard_port(mapping) {
+        return Err(format!(
+            "hostPort {port}: WireGuard has this UDP port: use another one, or change the agent's --wireguard-port"
+        ));
+    }
     let is_held = resident::last_holder(&lock_file(paths)).is_some_and(|gateway| ports_of(&gateway).contains(&port));
     if is_held && mapping.is_public_tcp() && !network.forwards_tcp(port) {
         return Err(format!(

@@ -102,6 +102,8 @@ pub struct NodeNetwork {
     /// The address from which the API server gets this node's packets, if the machine does not have that address.
     seen_address: Mutex<Option<IpAddr>>,
     encryption: Mutex<DampedReport>,
+    /// Whether the node is in the stage Sending or On.
+    is_encrypted: watch::Sender<bool>,
     /// Held from reading the network's state until it is recorded, so that an older state cannot replace a newer one.
     observing: tokio::sync::Mutex<()>,
     /// Notified when a change of paths waits for the node's status.
@@ -134,6 +136,7 @@ impl NodeNetwork {
             stage: Mutex::default(),
             seen_address: Mutex::default(),
             encryption: Mutex::default(),
+            is_encrypted: watch::Sender::new(false),
             observing: tokio::sync::Mutex::default(),
             paths_waiting: Notify::new(),
             route_problem: Mutex::default(),

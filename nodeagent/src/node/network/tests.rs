@@ -156,6 +156,27 @@ fn changes_of_links_do_not_postpone_the_repair() {
 }
 
 #[test]
+fn a_node_that_encrypts_restores_deleted_rules_before_the_next_repair() {
+    let node = std::thread::spawn(|| {
+        unshare(CloneFlags::CLONE_NEWNET).expect("a network namespace; this test needs root");
+        let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().expect("a runtime");
+        runtime.block_on(async {
+            let dir = tempfile::tempdir().expect("a directory");
+            let network = NodeNetwork::new(config_of_test(dir.path()), dir.path().join("pod-cidr"));
+            network.use_ranges(Ranges::parse("10.99.1.0/24", "10.99.0.0/16").expect("ranges")).await.expect("taken");
+            network.note_encryption(EncryptionReport { wanted: Stage::On, ..EncryptionReport::default() });
+            let nft = |command| std::process::Command::new("nft").arg(command).output().expect("run nft").status;
+            assert!(nft("flush ruleset").success());
+            tokio::select! {
+                () = network.keep_rules() => {}
+                () = until("the table is back", || nft("list table ip minipod_mptest0").success()) => {}
+            }
+        });
+    });
+    node.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic));
+}
+
+#[test]
 fn a_broken_plain_network_names_the_address_that_packets_come_from() {
     let network = NodeNetwork::new(config_of_test(Path::new("/nowhere")), PathBuf::new());
     *lock(&network.seen_address) = Some([203, 0, 113, 9].into());

@@ -19,6 +19,8 @@ use crate::report::chain;
 pub(super) const REPAIR_EVERY: Duration = Duration::from_secs(30);
 /// How often the agent repairs them while the packet rules or the WireGuard device fail.
 const RETRY_EVERY: Duration = Duration::from_secs(5);
+/// How often a node that encrypts checks that its packet rules exist. Without them, plain packets reach its pods.
+const CHECK_EVERY: Duration = Duration::from_secs(1);
 /// The agent waits this long after a change of network interfaces (links) or routes, because more changes follow: an
 /// interface that comes up gets its address and its routes.
 const SETTLE: Duration = Duration::from_millis(200);
@@ -62,6 +64,7 @@ impl NodeNetwork {
 
     pub(super) fn note_encryption(&self, report: EncryptionReport) {
         let is_needed = report.wanted >= Stage::Sending;
+        self.is_encrypted.send_replace(is_needed);
         // A success in a plain cluster would make the first failure count only after some time.
         if is_needed || self.problems.fails(Part::Encryption) {
             self.problems.note(Part::Encryption, report.problem.clone().filter(|_| is_needed).map_or(Ok(()), Err));
@@ -94,8 +97,11 @@ impl NodeNetwork {
                     () = self.config.paths_changed.notified() => sleep(SETTLE).await,
                     () = sleep(RETRY_EVERY), if has_problem => {}
                 }
-                if let Some(network) = self.now() {
+                let Some(network) = self.now() else { continue };
+                if ask(&network, Network::needs_update).await {
                     self.perform(network, Network::restore_routes).await;
+                } else {
+                    self.observe(network).await;
                 }
             }
         };
@@ -119,7 +125,27 @@ impl NodeNetwork {
     /// together with their link, so the agent restores routes at once. The agent checks everything else at regular
     /// intervals.
     pub async fn keep_repaired(&self) {
-        self.keep_repaired_every(REPAIR_EVERY).await;
+        tokio::join!(self.keep_repaired_every(REPAIR_EVERY), self.keep_rules());
+    }
+
+    /// Waits until the next check for deleted packet rules is due. That never happens while the node is plain.
+    pub async fn next_check_of_rules(&self) {
+        // The sender is a part of `self`, so there is no error.
+        let _ = self.is_encrypted.subscribe().wait_for(|is_encrypted| *is_encrypted).await;
+        sleep(CHECK_EVERY).await;
+    }
+
+    pub(super) async fn keep_rules(&self) {
+        loop {
+            self.next_check_of_rules().await;
+            let Some(network) = self.now() else { continue };
+            if ask(&network, Network::has_lost_rules).await {
+                self.repair().await;
+                if self.problems.fails(Part::Firewall) {
+                    sleep(RETRY_EVERY).await;
+                }
+            }
+        }
     }
 
     pub(super) async fn keep_repaired_every(&self, interval: Duration) {
@@ -208,4 +234,10 @@ impl NodeNetwork {
             (false, false) => tracing::warn!(error = now, "pods of other nodes cannot be reached"),
         }
     }
+}
+
+/// Asks a question that may block. The answer is `false` if the agent is ending.
+async fn ask(network: &Arc<Network>, question: fn(&Network) -> bool) -> bool {
+    let network = Arc::clone(network);
+    tokio::task::spawn_blocking(move || question(&network)).await.unwrap_or_default()
 }

@@ -143,7 +143,7 @@ pub(super) async fn prepare_network(job: &Job, helper: &PodHelper) -> Result<(),
     blocking(work).await.map(drop)
 }
 
-/// Leaves out the ports that the gateway has, and then returns the reason.
+/// Leaves out the ports that the gateway or WireGuard has, and then returns the reason.
 fn forward_ports(job: &Job) -> Result<Option<String>, StepError> {
     let Some(network) = job.host.network.now().filter(|_| !job.pod.spec().host_network) else { return Ok(None) };
     let (mut mappings, mut refusal) = (port_mappings(&job.pod).map_err(StepError::Config)?, None);

@@ -107,6 +107,8 @@ struct Surroundings {
     link_address: Ipv4Addr,
     is_behind_nat: bool,
     device_mtu: u32,
+    /// The number of groups of [`PROBES_AT_A_TIME`] peers, at least 1.
+    rounds: u32,
     networks: LocalNetworks,
     /// The allowed relays, by link address.
     relays: BTreeMap<Ipv4Addr, Relay>,
@@ -146,6 +148,7 @@ impl Paths {
             link_address: Ipv4Addr::UNSPECIFIED,
             is_behind_nat: false,
             device_mtu: 0,
+            rounds: 1,
             networks: LocalNetworks::default(),
             relays: BTreeMap::new(),
         };
@@ -174,6 +177,7 @@ impl Paths {
             link_address: link_address(own.node.pod_cidr),
             is_behind_nat: own.is_behind_nat,
             device_mtu: own.device_mtu,
+            rounds: peers.len().div_ceil(PROBES_AT_A_TIME).max(1) as u32,
             networks: LocalNetworks::new(&own.node, &own.addresses),
             relays: relays.collect(),
         };

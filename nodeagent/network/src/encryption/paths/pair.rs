@@ -17,7 +17,8 @@ use crate::encryption::device::{PeerChange, PeerState};
 use crate::encryption::peer::{Peer, link_address, probe_address};
 use crate::path_mtu::SMALL_BYTES;
 
-/// The time between the echoes on an idle direct path. The device's counters show the failure of a busy one sooner.
+/// The time between the echoes on an idle direct path, for each round of peers. So an idle node sends no more in a
+/// large cluster. The device's counters show the failure of a busy path sooner.
 const ECHO_DIRECT: Duration = Duration::from_secs(120);
 const ECHO_RELAYED: Duration = Duration::from_secs(5);
 /// A relay that has restarted cannot call a node behind NAT, and that node's device makes a new session only for data.
@@ -340,7 +341,7 @@ impl Pair {
         let pause = match self.via {
             Via::Relay(_) => ECHO_RELAYED,
             Via::Direct if self.peer.is_relay && step.surroundings.is_behind_nat => ECHO_TO_RELAY_FROM_NAT,
-            Via::Direct => ECHO_DIRECT,
+            Via::Direct => ECHO_DIRECT * step.surroundings.rounds,
         };
         self.health.record_answer(step.now + pause);
         (self.is_agreed_in_vain, self.trial_echoes) = (false, 0);

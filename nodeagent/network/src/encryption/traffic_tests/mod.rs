@@ -4,7 +4,7 @@ mod paths;
 mod secrecy;
 mod stages;
 
-use std::io::{Read as _, Write as _};
+use std::io::{self, Read as _, Write as _};
 use std::net::{IpAddr, Ipv4Addr, SocketAddr, SocketAddrV4, TcpListener, TcpStream, UdpSocket};
 use std::os::fd::{AsFd as _, AsRawFd as _, OwnedFd};
 use std::sync::Arc;
@@ -18,7 +18,7 @@ use nix::sys::socket::{self, AddressFamily, MsgFlags, SockFlag, SockProtocol, So
 use nix::sys::time::TimeVal;
 
 use super::testing::{Internet, Machine, Uplink, ip, nft};
-use super::{NodeKey, Peer, Stage};
+use super::{NodeKey, Peer, Stage, VIEW_FILE};
 use crate::tests::{BRIDGE, netns, wait_until};
 use crate::{Cidr, NetConfig, Netns, Network, OtherNode, Reachability, Reserved, ServiceRules};
 
@@ -34,6 +34,17 @@ fn range(text: &str) -> Cidr {
 
 fn inside<T: Send>(netns: &Netns, work: impl FnOnce() -> T + Send) -> T {
     netns.run(work).expect("enter the namespace")
+}
+
+/// Repeats a call that a signal interrupts, such as that for the end of another test's child. The kernel does not
+/// repeat a call on a socket with a timeout.
+fn uninterrupted<T, E: Into<io::Error>>(mut call: impl FnMut() -> Result<T, E>) -> io::Result<T> {
+    loop {
+        match call().map_err(Into::<io::Error>::into) {
+            Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
+            outcome => return outcome,
+        }
+    }
 }
 
 /// A machine with an open network and one pod.
@@ -106,16 +117,17 @@ impl Node {
     }
 
     /// Makes one Service for each backend. Service N has the cluster IP 10.43.0.N with the port 80, and the node port
-    /// 30000 + N.
-    fn serve(&self, backends: &[Ipv4Addr]) {
+    /// 30000 + N, for TCP and UDP.
+    fn serve(&self, backends: &[Ipv4Addr]) -> ServiceRules {
         let services = (1..).zip(backends).map(|(number, backend)| {
+            let port = Port { port: 80, node_port: 30_000 + number, ..Port::default() };
             let service = ServiceRoute {
                 key: format!("n/s{number}"),
                 cluster_ip: format!("10.43.0.{number}"),
-                ports: vec![Port { protocol: "TCP".into(), port: 80, node_port: 30_000 + number, ..Port::default() }],
+                ports: ["TCP", "UDP"].map(|protocol| Port { protocol: protocol.into(), ..port.clone() }).into(),
                 endpoints: vec![Endpoint {
                     ip: backend.to_string(),
-                    ports: vec![BACKEND_PORT.into()],
+                    ports: vec![BACKEND_PORT.into(); 2],
                     ..Endpoint::default()
                 }],
                 ..ServiceRoute::default()
@@ -124,8 +136,9 @@ impl Node {
         });
         let (changes, reserved) =
             (services.collect(), Reserved { services: Some(range("10.43.0.0/16")), ..Reserved::default() });
-        let applied = self.machine.run(|| ServiceRules::new(BRIDGE, "n").apply(&self.network, changes, &reserved));
-        applied.expect("the rules of Services");
+        let mut rules = ServiceRules::new(BRIDGE, "n");
+        self.machine.run(|| rules.apply(&self.network, changes, &reserved)).expect("the rules of Services");
+        rules
     }
 
     /// A machine that is no node, on a link of its own. It reaches this node at 172.16.0.1.
@@ -162,7 +175,8 @@ impl Connection {
         let client = TcpStream::from(client.expect("a socket"));
         client.set_write_timeout(Some(PATIENCE)).expect("a timeout");
         socket::bind(client.as_raw_fd(), &SockaddrIn::from(SocketAddrV4::new(source, 0))).expect("bind");
-        socket::connect(client.as_raw_fd(), &SockaddrIn::from(target)).unwrap_or_else(|e| panic!("to {target}: {e}"));
+        let connected = uninterrupted(|| socket::connect(client.as_raw_fd(), &SockaddrIn::from(target)));
+        connected.unwrap_or_else(|error| panic!("to {target}: {error}"));
         let server = listener.accept().expect("accept").0;
         // A child process that another thread starts just now has a copy of the socket, so closing it is not enough.
         socket::shutdown(listener.as_raw_fd(), socket::Shutdown::Both).expect("the port is free again");
@@ -201,6 +215,24 @@ fn send(from: &Netns, source: Ipv4Addr, target: Ipv4Addr, data: &[u8]) {
     let _ = socket.send_to(data, (target, BACKEND_PORT));
 }
 
+/// Sends the marker from each client to its target, which must lead to [`BACKEND_PORT`] in `to`, and back. The clients
+/// accept an answer only from their target.
+fn echo_by_udp(clients: &[(&Netns, SocketAddrV4)], to: &Netns) {
+    let bind = |netns, port| {
+        let socket = inside(netns, || UdpSocket::bind((Ipv4Addr::UNSPECIFIED, port))).expect("bind");
+        socket.set_read_timeout(Some(PATIENCE)).expect("a timeout");
+        socket
+    };
+    let server = bind(to, BACKEND_PORT);
+    for &(from, target) in clients {
+        let client = bind(from, 0);
+        client.connect(target).and_then(|()| client.send(MARKER)).expect("sent");
+        let (_, sender) = uninterrupted(|| server.recv_from(&mut [0; 64])).expect("the question");
+        server.send_to(MARKER, sender).expect("sent");
+        uninterrupted(|| client.recv(&mut [0; 64])).unwrap_or_else(|error| panic!("the answer of {target}: {error}"));
+    }
+}
+
 /// A capture of all links between the sites.
 struct Capture(OwnedFd);
 
@@ -222,8 +254,8 @@ impl Capture {
         let secret = ["10.42.0.0/15", "169.254.0.0/16", "240.0.0.0/4"].map(range);
         let (mut buffer, mut leaks) = (vec![0; 1 << 16], Vec::new());
         loop {
-            let length = socket::recv(self.0.as_raw_fd(), &mut buffer, MsgFlags::empty()).expect("the last packet");
-            let packet = &buffer[..length];
+            let length = uninterrupted(|| socket::recv(self.0.as_raw_fd(), &mut buffer, MsgFlags::empty()));
+            let packet = &buffer[..length.expect("the last packet")];
             let has = |text: &[u8]| packet.windows(text.len()).any(|part| part == text);
             if has(end.as_bytes()) {
                 return leaks;

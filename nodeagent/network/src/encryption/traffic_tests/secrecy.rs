@@ -2,14 +2,14 @@
 
 use super::*;
 use crate::encryption::device::{self, Device};
-use crate::{NAMESERVER, remove_from_machine};
+use crate::{ApiForward, NAMESERVER, remove_from_machine};
 
 const ANY: Ipv4Addr = Ipv4Addr::UNSPECIFIED;
 
 /// One connection of each kind from `a` to `b`, with the sender that `b` sees in the stage On.
 fn connections(a: &Node, b: &Node, client: &Netns) -> Vec<(String, Connection, Ipv4Addr)> {
     let (host, gateway) = (&a.machine.netns, a.config.pod_cidr.gateway());
-    let mut all = Vec::new();
+    let mut all = vec![("the machine to a pod".to_owned(), Connection::open(host, b.pod_ip, &b.pod), gateway)];
     for (number, address, to) in [(1, b.pod_ip, &b.pod), (2, b.address(), &b.machine.netns)] {
         let direct = SocketAddrV4::new(address, BACKEND_PORT);
         let cluster_ip = SocketAddrV4::new([10, 43, 0, number].into(), 80);
@@ -45,7 +45,7 @@ fn no_marker_crosses_the_wire_whatever_happens_to_a_node() {
     let [mut a, b] = [1, 2].map(|number| Node::new(&mut internet, number, Uplink::Public));
     let (client, capture) = (a.client(), Capture::start(&internet));
     a.filter_reverse_paths_loosely();
-    a.serve(&[b.pod_ip, b.address()]);
+    let mut services = a.serve(&[b.pod_ip, b.address()]);
     tell_all(Stage::Off, &[&a, &b]);
     for (what, connection, _) in connections(&a, &b, &client) {
         capture.leaks(&a);
@@ -60,6 +60,9 @@ fn no_marker_crosses_the_wire_whatever_happens_to_a_node() {
         connection.carry(MARKER, what);
         assert_eq!(connection.sender(), *seen, "{what}");
     }
+    let (direct, cluster_ip) = (SocketAddrV4::new(b.address(), BACKEND_PORT), "10.43.0.2:80".parse().expect("a port"));
+    let node_port = SocketAddrV4::new([172, 16, 0, 1].into(), 30_002);
+    echo_by_udp(&[(&a.pod, direct), (&a.pod, cluster_ip), (&client, node_port)], &b.machine.netns);
     send_everywhere(&a, &b);
     capture.assert_clean(&a, "in the stage On");
     let both_ways = |a: &Node, when: &str| {
@@ -78,9 +81,12 @@ fn no_marker_crosses_the_wire_whatever_happens_to_a_node() {
     a.machine.run(|| a.network.restore_routes()).expect("routes");
     assert_eq!(ip(&a.machine.netns, "rule"), rules);
 
+    let mut are_lost = || a.machine.run(|| [a.network.has_lost_rules(), services.has_lost_rules()]);
+    assert_eq!(are_lost(), [false; 2]);
     for node in [&a, &b] {
         nft(&node.machine.netns, "flush ruleset\n");
     }
+    assert_eq!(are_lost(), [true; 2]);
     for (what, connection, _) in &open {
         for mut end in [&connection.client, &connection.server] {
             end.write_all(MARKER).expect(what);
@@ -106,6 +112,25 @@ fn no_marker_crosses_the_wire_whatever_happens_to_a_node() {
     a.reopen();
     both_ways(&a, "after a boot");
 
+    let file = a.machine.dir().join(VIEW_FILE);
+    std::fs::remove_file(&file).expect("removed");
+    a.reopen();
+    both_ways(&a, "after a restart without the file");
+
+    a.network.close();
+    a.machine.run(|| remove_from_machine(BRIDGE)).expect("an empty kernel");
+    std::fs::write(&file, "").expect("damaged");
+    a.reopen();
+    a.serve(&[b.pod_ip, b.address()]);
+    send_everywhere(&a, &b);
+    for (from, target) in [(&a.pod, cluster_ip), (&client, node_port), (&a.machine.netns, node_port)] {
+        // The kernel refuses a packet of the machine that a rule drops.
+        let _ = inside(from, || UdpSocket::bind((ANY, 0))).expect("bind").send_to(MARKER, target);
+    }
+    capture.assert_clean(&a, "after a boot with a damaged file");
+    a.tell(Stage::On, &[&a, &b]);
+    both_ways(&a, "when an API server has answered");
+
     a.tell(Stage::On, &[]);
     nft(&a.machine.netns, "flush ruleset\n");
     send_everywhere(&a, &b);
@@ -119,7 +144,7 @@ fn assert_dropped(socket: &UdpSocket, forge: impl Fn(), control: impl Fn()) {
     forge();
     control();
     let mut data = [0; 64];
-    let (length, sender) = socket.recv_from(&mut data).expect("the control");
+    let (length, sender) = uninterrupted(|| socket.recv_from(&mut data)).expect("the control");
     assert_eq!(String::from_utf8_lossy(&data[..length]), "control", "from {sender}");
 }
 
@@ -141,7 +166,7 @@ fn plain_and_forged_packets_reach_no_pod() {
     let socket = inside(&a.pod, || UdpSocket::bind((ANY, BACKEND_PORT))).expect("bind");
     socket.set_read_timeout(Some(PATIENCE)).expect("a timeout");
     forge(b"plain");
-    (0..3).for_each(|_| assert_eq!(socket.recv(&mut [0; 64]).expect("a plain packet"), 5));
+    (0..3).for_each(|_| assert_eq!(uninterrupted(|| socket.recv(&mut [0; 64])).expect("a plain packet"), 5));
     tell_all(Stage::On, &[&a, &b, &c]);
     assert!(!ip(&a.machine.netns, "link").contains(&format!("{BRIDGE}-t")), "the tunnel is gone");
     assert_dropped(&socket, || forge(b"forged"), || send(&client, stranger, a.address(), b"control"));
@@ -158,8 +183,9 @@ fn plain_and_forged_packets_reach_no_pod() {
     asker.set_read_timeout(Some(PATIENCE)).expect("a timeout");
     let capture = Capture::start(&internet);
     asker.send_to(b"question", (a.address(), BACKEND_PORT)).expect("sent");
-    socket.send_to(MARKER, socket.recv_from(&mut [0; 64]).expect("the question").1).expect("sent");
-    asker.recv(&mut [0; 64]).expect("the answer");
+    let (_, sender) = uninterrupted(|| socket.recv_from(&mut [0; 64])).expect("the question");
+    socket.send_to(MARKER, sender).expect("sent");
+    uninterrupted(|| asker.recv(&mut [0; 64])).expect("the answer");
     assert!(!capture.leaks(&a).is_empty());
 }
 
@@ -206,6 +232,7 @@ fn a_node_without_ipv4_reaches_a_node_behind_one_to_one_nat_by_a_relay() {
     ] {
         connection.carry(&data, what);
     }
+    echo_by_udp(&[(&modern.pod, cluster_ip)], &cloud.machine.netns);
     capture.assert_clean(&relay, "through a relay");
 
     for node in [&relay, &cloud] {
@@ -239,4 +266,30 @@ fn a_node_that_cannot_encrypt_says_why_and_sends_nothing() {
     assert!(a.machine.run(|| Device::find(BRIDGE)).expect("the links").is_some());
     Connection::open(&a.pod, b.pod_ip, &b.pod).carry(MARKER, "when the port is free");
     capture.assert_clean(&a, "when the port is free");
+
+    let mapping = crate::PortMapping { protocol: crate::Protocol::Udp, host_ip: None, host_port: 7657, port: 80 };
+    assert!(a.network.takes_wireguard_port(&mapping));
+    a.machine.run(|| a.network.change_ports("pod", &[mapping]).and(a.network.restore_routes())).expect("a hostPort");
+    assert!(a.network.encryption().problem.is_some_and(|problem| problem.contains("7657 as its hostPort")));
+}
+
+#[test]
+fn pods_call_the_api_on_the_way_of_their_agent() {
+    let mut internet = Internet::new();
+    let [a, b] = [1, 2].map(|number| Node::new(&mut internet, number, Uplink::Public));
+    a.filter_reverse_paths_loosely();
+    a.serve(&[]);
+    a.tell(Stage::On, &[&a, &b]);
+    let (service, server) = ("10.43.0.1:443".parse().expect("a port"), SocketAddrV4::new(b.address(), BACKEND_PORT));
+    let call = |is_way_of_agent| {
+        a.machine.run(|| a.network.set_api(Some(ApiForward { service, server, is_way_of_agent }))).expect("rules");
+        [&a.pod, &a.machine.netns].map(|from| Connection::open_from(from, ANY, service, &b.machine.netns))
+    };
+    // The machine of the API server has no device yet.
+    let plain = call(true);
+    b.tell(Stage::On, &[&a, &b]);
+    let encrypted = call(false);
+    assert_eq!([plain[0].sender(), encrypted[0].sender()], [a.address(), a.config.pod_cidr.gateway()]);
+    call(true);
+    plain.iter().chain(&encrypted).for_each(|connection| connection.carry(MARKER, "each call keeps its way"));
 }

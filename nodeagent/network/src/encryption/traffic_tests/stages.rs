@@ -18,7 +18,8 @@ fn open_connections_survive_each_step_to_on_and_back() {
     let b = Node::new(&mut internet, 2, Uplink::OneToOneNat);
     let cloud = "chain forward { type filter hook forward priority 0; ip saddr 10.42.0.0/16 drop; }";
     nft(&internet.netns, &format!("table ip cloud {{ {cloud}; }}\n"));
-    a.filter_reverse_paths_loosely();
+    // A strict filter does no harm in a plain network.
+    a.machine.run(|| std::fs::write("/proc/sys/net/ipv4/conf/eth0/rp_filter", "1")).expect("a parameter");
     a.serve(&[b.pod_ip, b.address()]);
     let (client, data) = (a.client(), vec![7; 20_000]);
     let node_port = |port| SocketAddrV4::new([172, 16, 0, 1].into(), port);
@@ -55,13 +56,29 @@ fn a_node_that_has_never_sent_leaves_nothing_in_the_stage_off() {
     let [a, b] = [1, 2].map(|number| Node::new(&mut internet, number, Uplink::Public));
     a.tell(Stage::Off, &[&a, &b]);
     let plain = kernel_state(&a);
-    let file = a.machine.dir().join("encryption.json");
+    let file = a.machine.dir().join(VIEW_FILE);
     assert!(!plain.contains("mpw") && !file.exists() && a.network.own_ports().0 == [7659], "{plain}");
     a.tell(Stage::Prepared, &[&a, &b]);
     assert!(kernel_state(&a).contains("mpw") && file.exists() && a.network.own_ports().0 == [7657, 7659]);
     a.tell(Stage::Off, &[&a, &b]);
     assert_eq!(kernel_state(&a), plain);
     assert!(!file.exists());
+}
+
+#[test]
+fn a_failing_disk_keeps_a_node_from_no_stage_that_is_safe() {
+    let mut internet = Internet::new();
+    let [a, b] = [1, 2].map(|number| Node::new(&mut internet, number, Uplink::Public));
+    let file = a.machine.dir().join(VIEW_FILE);
+    a.tell(Stage::Prepared, &[&a, &b]);
+    std::fs::remove_file(&file).and_then(|()| std::fs::create_dir(&file)).expect("a directory in its place");
+    a.tell(Stage::Off, &[&a, &b]);
+    a.try_tell(Stage::Sending, &[&a, &b]).expect("routes");
+    assert!(a.network.encryption().problem.is_some_and(|problem| problem.contains(VIEW_FILE)));
+    std::fs::remove_dir(&file).expect("removed");
+    a.tell(Stage::Sending, &[&a, &b]);
+    std::fs::create_dir(file.with_extension("draft")).expect("no room for a draft");
+    a.tell(Stage::On, &[&a, &b]);
 }
 
 /// Each change of a link, an address, a route or a rule makes the agent update its routes again.
@@ -79,7 +96,9 @@ fn an_update_without_news_changes_nothing() {
             socket::bind(events.as_raw_fd(), &socket::NetlinkAddr::new(0, 0x10 | 0x40 | 0x80)).map(|()| events)
         };
         let events = a.machine.run(listen).expect("a netlink socket");
+        std::fs::write(a.machine.dir().join(NodeKey::FILE), "").expect("a damaged key");
         a.repair();
+        assert_eq!(a.network.encryption().key, Some(a.peer.key));
         assert!(socket::recv(events.as_raw_fd(), &mut [0; 64], MsgFlags::empty()).is_err(), "{stage:?}");
     }
 }
@@ -95,6 +114,7 @@ fn a_node_with_a_new_pod_cidr_stays_encrypted() {
     b.tell(Stage::On, &[&a, &b]);
     assert_eq!(Connection::open(&a.pod, b.address(), &b.machine.netns).sender(), a.pod_ip);
     wait_until("the path works", || a.network.reachability() == Reachability::Complete);
+    assert!(!a.network.needs_update(), "an ordinary path changes no route");
     let state = kernel_state(&a);
     assert!(!state.contains("10.42.1.") && !state.contains("250.42.1."), "{state}");
 }
@@ -146,7 +166,8 @@ fn a_narrow_path_that_drops_fragments_carries_large_answers() {
                     node.network.probe_nodes().expect("probes");
                     let paths = node.network.encryption().paths;
                     let is_found = matches!(&paths[..], [only] if only.mtu == mtu && only.state() == State::Works);
-                    is_found && node.network.restore_routes().is_ok()
+                    let is_due = stage == Stage::Off || node.network.needs_update();
+                    is_found && is_due && node.network.restore_routes().is_ok() && !node.network.needs_update()
                 };
                 scope.spawn(move || node.machine.run(|| wait_until("the MTU is found", is_found)));
             }

@@ -106,6 +106,20 @@ fn a_join_among_a_thousand_peers_is_one_change() {
 }
 
 #[test]
+fn the_echoes_of_an_idle_node_do_not_grow_with_the_cluster() {
+    let mut agent = Agent::with(&(6..206).map(peer).collect::<Vec<_>>());
+    let mut idle_echoes = 0;
+    while let Some(now) = agent.paths.next_tick().filter(|now| now.as_secs() < 60 + 960) {
+        agent.paths.tick(now, 0, || None);
+        for (to, size) in agent.perform().echoes {
+            agent.paths.on_echo(now, to, size);
+            idle_echoes += usize::from(now.as_secs() >= 60);
+        }
+    }
+    assert!((200..=PROBES_AT_A_TIME * 960 / 120).contains(&idle_echoes), "{idle_echoes} echoes");
+}
+
+#[test]
 fn a_node_without_peers_has_no_timer() {
     assert_eq!(Agent::with(&[]).paths.next_tick(), None);
 }
@@ -183,6 +197,21 @@ fn a_node_gets_no_packets_of_others_by_its_address() {
     }
     let claimant = Peer { address: Some(peer(2).pod_cidr.gateway().into()), ..peer(1) };
     assert_eq!(carried_addresses(&OwnNode { cluster_cidr: None, ..own_node(5) }, &[claimant, peer(2)])[0], None);
+}
+
+#[test]
+fn the_only_relay_among_nodes_with_one_address_keeps_it() {
+    // The node whose address both peers name, whether they are relays, and whether they get its packets.
+    for (named, are_relays, want) in [
+        (1, [true, false], [true, false]),
+        (1, [true, true], [false, false]),
+        (1, [false, false], [false, false]),
+        (5, [true, false], [false, false]),
+    ] {
+        let twins = [0, 1].map(|at| Peer { address: peer(named).address, is_relay: are_relays[at], ..peer(at as u16) });
+        let carried: Vec<bool> = carried_addresses(&own_node(5), &twins).iter().map(Option::is_some).collect();
+        assert_eq!(carried, want, "{named}, {are_relays:?}");
+    }
 }
 
 /// Agents of different releases must understand each other.
