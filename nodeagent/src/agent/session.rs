@@ -57,7 +57,7 @@ impl SessionHandler for Agent {
     }
 
     fn uses_encryption(&self) -> bool {
-        self.host.network.stage() != Stage::Off
+        self.host.network.wanted_stage() != Stage::Off
     }
 
     fn connected(&self, is_connected: bool) {

@@ -305,7 +305,7 @@ impl NodeNetwork {
 
     /// The stage of encryption that the node follows.
     #[must_use]
-    pub fn stage(&self) -> Stage {
+    pub fn wanted_stage(&self) -> Stage {
         lock(&self.encryption).latest.wanted
     }
 
@@ -314,7 +314,7 @@ impl NodeNetwork {
         let _no_other_network = self.next.lock().await;
         *lock(&self.stage) = Some(stage);
         lock(&self.encryption).note_registration(stage);
-        let is_new = self.stage() != stage;
+        let is_new = self.wanted_stage() != stage;
         if let Some(network) = self.now().filter(|_| is_new) {
             self.perform(network, move |network| network.set_stage(stage)).await;
         }
@@ -373,7 +373,7 @@ impl NodeNetwork {
         if let Some(trouble) = trouble {
             return Reachability::Broken(trouble);
         }
-        let is_plain = self.stage() < Stage::Sending;
+        let is_plain = self.wanted_stage() < Stage::Sending;
         let addresses = lock(&self.node_ip).zip(*lock(&self.seen_address));
         match (lock(&self.reach).clone(), addresses) {
             (Reachability::Broken(effect), Some((named, seen))) if is_plain && named != seen => {
