@@ -63,6 +63,7 @@ fn start_backends(world: &World) {
     for site in WITH_IPV4 {
         world.start_server(&machine_of(site), site, true);
     }
+    world.minictl("gateway set host-network-backends=default");
     for ((name, port), backend) in SERVICES.into_iter().zip([pod_of(Site::Rented), machine_of(Site::Cloud)]) {
         let path =
             format!("{{path: /, pathType: Prefix, backend: {{service: {{name: {name}, port: {{number: 80}}}}}}}}");
@@ -154,10 +155,10 @@ fn visitors_get_in(world: &mut World) {
 fn pods_call_the_api(world: &mut World) {
     let address = world.minictl("get service kubernetes -o jsonpath={.spec.clusterIP}");
     let call = format!(
-        "MINIPOD_KUBECONFIG={} MINIPOD_SERVER=https://{}:443 timeout 30 {} get nodes -o yaml",
+        "timeout 30 {} --kubeconfig {} --server https://{}:443 get nodes -o yaml",
+        bin_dir().join("minictl").display(),
         world.cluster.local.admin_kubeconfig().display(),
-        address.trim(),
-        bin_dir().join("minictl").display()
+        address.trim()
     );
     for_all_members(world, |site| vec![world.pod(&pod_of(site)).1.try_run(&call).map(drop)]);
 }
