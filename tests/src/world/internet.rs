@@ -140,6 +140,7 @@ impl Internet<'_> {
         let made = std::process::Command::new("ip").args(["netns", "add", &name]).status();
         assert!(made.expect("ip starts").success(), "ip netns add {name}");
         self.lay_line(site, &name);
+        let machine = site.private_address();
         self.router(site).run(&format!(
             "echo 1 >/proc/sys/net/ipv4/ip_forward
             nft 'table ip router {{
@@ -149,6 +150,8 @@ impl Internet<'_> {
                 }}
                 chain outwards {{ type nat hook postrouting priority srcnat; oifname wan {outwards}; }}
                 chain own {{ type filter hook input priority filter; iifname wan drop; }}
+                # While the machine is unplugged, packets of a visitor at this router would take the default route.
+                chain visitor {{ type filter hook output priority filter; oifname wan ip daddr {machine} drop; }}
                 chain passing {{ type filter hook forward priority filter; iifname wan ct state new ct status ! dnat drop; }}
             }}'"
         ));
