@@ -392,7 +392,7 @@ mod tests {
         for (flags, address) in
             [("", "0.0.0.0:6443"), ("--ipv6", "[::]:6443"), ("--ipv6 --listen=192.0.2.1:7", "192.0.2.1:6443")]
         {
-            let words = std::iter::once("minipod-apiserver").chain(flags.split_whitespace());
+            let words = ["minipod-apiserver", "--store=embedded"].into_iter().chain(flags.split_whitespace());
             let secure = Args::try_parse_from(words).expect(flags).secure().expect("a secure port");
             assert_eq!(secure.address.to_string(), address);
         }

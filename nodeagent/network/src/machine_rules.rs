@@ -6,12 +6,14 @@
 
 use std::io;
 
-use crate::encryption::keeper::HELLO_PORT;
 use crate::programs::{find_program, run};
 
 /// The bit of the packet mark with which the table of Services marks the first packet of a connection to a backend. The
 /// agent copies it to the connection's mark, which all later packets of both directions have too.
 pub(super) const SERVICE_MARK: u32 = 0x4000;
+/// The UDP port of the hellos between encrypting nodes. Only root may send from a port below 1024, and the C library
+/// gives out those from 512 at random.
+pub(super) const HELLO_PORT: u16 = 276;
 
 /// Rules for the chains of the machine, each as `iptables -S` prints it after the chain's name.
 pub(super) type MachineRules = [(&'static str, Vec<String>); 2];

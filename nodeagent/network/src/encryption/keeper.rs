@@ -21,11 +21,9 @@ use super::paths::{LocalAddress, OwnFacts, PathReport, Paths};
 use super::peer::{OwnNode, Peer, link_address, probe_address};
 use crate::Cidr;
 use crate::echo::{EchoSocket, wait_for_input};
+use crate::machine_rules::HELLO_PORT;
 use crate::netlink::Netlink;
 
-/// The UDP port of the hellos, on the link addresses. Only root may send from a port below 1024, and the C library
-/// gives out those from 512 at random.
-pub(crate) const HELLO_PORT: u16 = 276;
 /// The most packets that the thread reads from one socket before it does its other work.
 const PACKETS_AT_A_TIME: usize = 256;
 /// Room for one hello from each of some thousand peers. The kernel takes memory only for waiting packets.
