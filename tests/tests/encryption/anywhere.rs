@@ -1,5 +1,5 @@
-//! One cluster of rented servers and homes. Starting it is expensive, so the test has parts, goes on after a failed one,
-//! and reports all failures at its end.
+//! Tests one cluster of rented servers and homes. The cluster takes long to start, so all parts of the test share it.
+//! The test continues after a failed part, and reports all failures at its end.
 
 use std::fs;
 use std::net::Ipv4Addr;

@@ -16,7 +16,7 @@ use crate::{Cidr, OtherNode};
 /// The name of the file in the agent's data directory.
 pub const VIEW_FILE: &str = "encryption.json";
 
-/// All that the node was told about the cluster's network.
+/// The node's copy of the cluster's stage and of the other nodes, with its own facts that must outlast a boot.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub(crate) struct ClusterView {

@@ -47,7 +47,7 @@ impl From<Stage> for EncryptionStage {
 /// A node's part in the network between the nodes.
 #[derive(Debug, Clone, Default, PartialEq)]
 pub struct EncryptionReport {
-    /// The stage that the node was told.
+    /// The cluster's stage, as an API server has last sent it.
     pub wanted: Stage,
     /// The stage that the node has reached. It is [`Stage::Off`] while there is a problem.
     pub stage: Stage,

@@ -287,7 +287,7 @@ impl NodeNetwork {
         *lock(&self.node_ip) = Some(node_ip);
     }
 
-    /// Where the node forwards the API calls of pods. `None` if the agent knows no API server with a TLS port.
+    /// The rule that forwards the pods' API calls to an API server. `None` if the agent knows none with a TLS port.
     #[must_use]
     pub fn api(&self) -> Option<ApiForward> {
         *lock(&self.api)

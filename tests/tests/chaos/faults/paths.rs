@@ -50,7 +50,8 @@ fn members_except(world: &World, site: Site) -> Vec<Site> {
     world.members.iter().copied().filter(|&member| member != site).collect()
 }
 
-/// The relay between the two homes ends, and then the relay that has taken its place. One of the two has the API server.
+/// Cuts off the relay between the two homes, and then the relay that has replaced it. One of these two machines also
+/// runs the API server.
 pub fn end_each_relay(world: &mut World) {
     let pods = Pods::of(world);
     let home = world.node(Site::Home).expect("the node");

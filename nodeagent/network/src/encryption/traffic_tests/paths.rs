@@ -34,7 +34,7 @@ fn home(internet: &mut Internet, number: u8, uplink: Uplink) -> Node {
     node
 }
 
-/// Where the kernel has WireGuard, this node then differs from the others.
+/// Makes the node use wireguard-go. If the kernel has WireGuard, the test then mixes both implementations.
 fn use_wireguard_go(node: &Node) {
     let key = NodeKey::load_or_create(node.machine.dir()).expect("a key");
     node.machine.run(|| Device::ensure_wireguard_go(&key, node.config.wireguard_port, BRIDGE)).expect("a device");
