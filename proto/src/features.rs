@@ -20,3 +20,5 @@ pub const ENCRYPTION: &str = "Encryption";
 pub const POD_LEVEL_RESIZE: &str = "InPlacePodLevelResourcesVerticalScaling";
 /// The node's agent resizes an init container that is no sidecar. Kubernetes' nodes declare the same name.
 pub const INIT_CONTAINER_RESIZE: &str = "InPlacePodVerticalScalingInitContainers";
+/// The node's agent gives volumes their first content, see [`crate::fill`].
+pub const FILL_VOLUMES: &str = "FillVolumes";

@@ -46,6 +46,7 @@ pub mod duration;
 pub mod encryption;
 pub mod event_sources;
 pub mod features;
+pub mod fill;
 pub mod helpers;
 pub mod images;
 mod json;

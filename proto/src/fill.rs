@@ -1,0 +1,35 @@
+//! The first content of volumes. A pod asks for it with an annotation, and its node fills each such volume once, before
+//! a container starts.
+
+use std::collections::BTreeMap;
+
+use serde::{Deserialize, Serialize};
+
+use crate::v1::ObjectMeta;
+
+/// The annotation of a pod. Its value is a JSON object with a [`FillSource`] for each volume's name, such as
+/// `{"data": "Image"}`.
+pub const ANNOTATION: &str = "minipod.dev/fill-volumes";
+
+/// The reason with which the containers of a pod wait for an upload.
+pub const AWAITS_UPLOAD: &str = "AwaitingUpload";
+
+/// The origin of a volume's first content.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub enum FillSource {
+    /// The files and the owner that the image has at the path where a container mounts the volume.
+    Image,
+    /// A client sends the files, see [`CopyStart::volume`](crate::v1::CopyStart::volume). The pod waits for them.
+    Upload,
+}
+
+/// The volumes that a pod wants filled, by their names.
+///
+/// # Errors
+/// A sentence for users, if the annotation has another form.
+pub fn wanted(pod: &ObjectMeta) -> Result<BTreeMap<String, FillSource>, String> {
+    let Some(text) = pod.annotations.get(ANNOTATION) else { return Ok(BTreeMap::new()) };
+    serde_json::from_str(text)
+        .map_err(|error| format!(r#"{error}: want names of volumes, such as {{"data": "Image"}}"#))
+}
