@@ -4,8 +4,6 @@
 //! a relay, also needs the source address of its registration as a proof. The mark stays when the API server leaves,
 //! because the machine has had the keys of the cluster.
 
-use std::net::IpAddr;
-
 use minipod_apiserver_cache::Cache;
 use minipod_component_base::ip;
 use minipod_proto::{
@@ -28,15 +26,9 @@ pub fn labelled(node: &Node, servers: &[String], cache: &Cache) -> Option<Node> 
     with_mark(labelled.as_ref().unwrap_or(node), servers).or(labelled)
 }
 
-/// Whether the machine of this API server has the address. A call of `bind` would succeed with every address where
-/// `ip_nonlocal_bind` is set.
-pub(crate) fn is_of_this_machine(address: IpAddr) -> bool {
-    address.is_loopback() || ip::address_towards(address) == Some(address)
-}
-
 /// Whether a node that registers from this machine also describes this machine. The nodes behind a proxy do not.
 pub(crate) fn names_this_machine(node: &Node, servers: &[String]) -> bool {
-    names_a_server(node, servers) || addresses(node).filter_map(|own| own.parse().ok()).any(is_of_this_machine)
+    names_a_server(node, servers) || addresses(node).filter_map(|own| own.parse().ok()).any(ip::leads_here)
 }
 
 fn hosts(servers: &[String]) -> impl Iterator<Item = &str> {

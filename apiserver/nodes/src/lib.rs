@@ -17,6 +17,7 @@
 //! | [`peers`] | checks the keys and addresses of nodes, and describes each node for the WireGuard of the others |
 //! | `network` | the table of Services and NetworkPolicies, and the messages that send it to the agents |
 //! | [`gateway`] | the table of the gateway, and the messages that send it to the agents |
+//! | [`holders`] | finds the holder of each moving address |
 //! | [`moving_addresses`] | sends the addresses for which the nodes elect a holder |
 //! | `wakes` | wakes the stopped workloads for which a node holds connections |
 //! | [`lease`] | grants leases: promises not to move the pods of a node for some time |
@@ -35,6 +36,7 @@ pub mod control_plane;
 pub mod copies;
 mod extended_resources;
 pub mod gateway;
+pub mod holders;
 pub mod labels;
 mod lease;
 pub mod moving_addresses;

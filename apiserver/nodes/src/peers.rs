@@ -4,6 +4,7 @@
 use std::net::{IpAddr, Ipv6Addr, SocketAddr};
 
 use minipod_apiserver_storage::{error::ApiError, keys};
+use minipod_component_base::ip;
 use minipod_proto::{
     Resource, base64,
     encryption::{MAX_ADDRESSES, MAX_PATHS, is_relay},
@@ -82,13 +83,12 @@ fn is_key(text: &str) -> bool {
 }
 
 fn for_others(address: &str) -> Option<IpAddr> {
-    let address = address.parse::<IpAddr>().ok()?.to_canonical();
-    (!address.is_loopback() && !address.is_unspecified() && !address.is_multicast()).then_some(address)
+    Some(address.parse::<IpAddr>().ok()?.to_canonical()).filter(|address| ip::is_callable(*address))
 }
 
 /// Fills in the API server's fields of a node that registers from the address `source`. `known` is the stored node.
 pub(crate) fn note_registration(given: &mut Node, known: Option<&Node>, source: Option<IpAddr>, servers: &[String]) {
-    let is_local = source.is_some_and(control_plane::is_of_this_machine);
+    let is_local = source.is_some_and(ip::leads_here);
     let has_api_server = known.and_then(Node::network).is_some_and(|network| network.has_api_server)
         || (is_local && control_plane::names_this_machine(given, servers));
     let registered_from = source.map(|source| source.to_string()).unwrap_or_default();

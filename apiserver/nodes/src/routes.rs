@@ -3,6 +3,7 @@
 //! With 5,000 nodes, sending the whole table to every node would take a gigabyte. So an agent gets the whole table only
 //! if it lacks the current table when its session begins. After that it gets the changes.
 
+use std::collections::BTreeMap;
 use std::sync::{Arc, OnceLock};
 
 use bytes::Bytes;
@@ -21,9 +22,11 @@ pub struct RouteTable {
     pub(crate) stage: StoredStage,
     /// In the order of the nodes' names.
     routes: Vec<Route>,
-    /// A digest of the routes and the stage, so all API servers give equal tables the same version.
+    /// The holder of each moving address.
+    moving: BTreeMap<String, String>,
+    /// A digest of the fields above, so all API servers give equal tables the same version.
     version: String,
-    /// The encoded message with all routes, the stage and the version.
+    /// The encoded message with all fields above.
     encoded: Bytes,
     /// The position of each route in `encoded`, and the position after the last one.
     offsets: Vec<usize>,
@@ -35,21 +38,26 @@ pub struct RouteTable {
 impl RouteTable {
     /// A table of routes that are sorted by their nodes' names.
     #[must_use]
-    pub fn new(routes: Vec<Route>, stage: StoredStage) -> RouteTable {
+    pub fn new(routes: Vec<Route>, stage: StoredStage, moving: BTreeMap<String, String>) -> RouteTable {
         let (mut encoded, mut offsets) = (Vec::new(), vec![0]);
         for route in &routes {
             prost::encoding::message::encode(1, route, &mut encoded);
             offsets.push(encoded.len());
         }
-        encoded.extend(Routes { encryption: stage.stage.into(), ..Routes::default() }.encode_to_vec());
+        encoded.extend(common_part(stage, &moving).encode_to_vec());
         let version: String = Sha256::digest(&encoded).iter().take(16).map(|byte| format!("{byte:02x}")).collect();
         encoded.extend(Routes { version: version.clone(), ..Routes::default() }.encode_to_vec());
-        RouteTable { stage, routes, version, encoded: encoded.into(), offsets, usual_changes: OnceLock::new() }
+        RouteTable { stage, routes, moving, version, encoded: encoded.into(), offsets, usual_changes: OnceLock::new() }
     }
 
-    /// All routes.
-    pub fn routes(&self) -> &[Route] {
-        &self.routes
+    /// Whether the table was made from these values.
+    pub fn has<'a>(
+        &'a self,
+        routes: impl Iterator<Item = &'a Route>,
+        stage: StoredStage,
+        moving: &BTreeMap<String, String>,
+    ) -> bool {
+        self.stage == stage && self.routes.iter().eq(routes) && self.moving == *moving
     }
 
     /// A node besides `node` that has this public key.
@@ -83,13 +91,18 @@ impl RouteTable {
                 removed: removed.map(|route| route.node.clone()).collect(),
                 version: self.version.clone(),
                 since: old.version.clone(),
-                encryption: self.stage.stage.into(),
+                ..common_part(self.stage, &self.moving)
             };
             Bytes::from(changes.encode_to_vec())
         };
         let (since, usual) = self.usual_changes.get_or_init(|| (old.version.clone(), compare()));
         if *since == old.version { usual.clone() } else { compare() }
     }
+}
+
+/// The fields that every message has.
+fn common_part(stage: StoredStage, moving: &BTreeMap<String, String>) -> Routes {
+    Routes { encryption: stage.stage.into(), moving_addresses: moving.clone(), ..Routes::default() }
 }
 
 /// The session's record of the routes that its agent has.
@@ -113,8 +126,8 @@ impl AgentRoutes {
         let pieces = match self {
             AgentRoutes::NeedsAll => return EncodedMessage::Routes(table.all_but(node)),
             AgentRoutes::Version(version) if *version == table.version => {
-                let encryption = table.stage.stage.into();
-                let same = Routes { version: version.clone(), since: version.clone(), encryption, ..Routes::default() };
+                let common = common_part(table.stage, &table.moving);
+                let same = Routes { version: version.clone(), since: version.clone(), ..common };
                 [same.encode_to_vec().into(), Bytes::new()]
             }
             AgentRoutes::Version(_) => table.all_but(node),
@@ -134,7 +147,11 @@ mod tests {
     /// A table from words like `a1`: the node `a` has the address `1`.
     fn table(words: &str) -> Arc<RouteTable> {
         let route = |word: &str| Route { node: word[..1].into(), via: word[1..].into(), ..Route::default() };
-        Arc::new(RouteTable::new(words.split_whitespace().map(route).collect(), StoredStage::default()))
+        Arc::new(RouteTable::new(
+            words.split_whitespace().map(route).collect(),
+            StoredStage::default(),
+            BTreeMap::new(),
+        ))
     }
 
     /// The message to node `b`, as words. `had` is the table that the changes must start from.
@@ -143,6 +160,7 @@ mod tests {
             minipod_apiserver_cache::wire::decoded(&agent.update(Arc::clone(new), "b")).expect("decodes");
         let Some(server_message::Message::Routes(routes)) = message.message else { panic!("{message:?}") };
         assert_eq!((&routes.version, routes.encryption()), (&new.version, new.stage.stage));
+        assert_eq!(routes.moving_addresses, new.moving);
         assert!(routes.since.is_empty() || routes.since == table(had).version, "{routes:?}");
         let mut words = vec![if routes.since.is_empty() { "all" } else { "changes" }.to_owned()];
         words.extend(routes.routes.iter().map(|route| format!("{}{}", route.node, route.via)));
@@ -166,10 +184,13 @@ mod tests {
     }
 
     #[test]
-    fn another_stage_is_another_version() {
-        let on = Arc::new(RouteTable::new(table("a1").routes.clone(), StoredStage::decode(b"On", 7)));
-        assert_eq!(sent(&mut AgentRoutes::new(Some(table("a1").version.clone())), "a1", &on), "all a1");
-        assert_eq!(sent(&mut AgentRoutes::Table(table("a1")), "a1", &on), "changes");
+    fn another_stage_or_holder_is_another_version() {
+        let held = [("192.0.2.9".to_owned(), "a".to_owned())].into();
+        for (stage, moving) in [(StoredStage::decode(b"On", 7), BTreeMap::new()), (StoredStage::default(), held)] {
+            let new = Arc::new(RouteTable::new(table("a1").routes.clone(), stage, moving));
+            assert_eq!(sent(&mut AgentRoutes::new(Some(table("a1").version.clone())), "a1", &new), "all a1");
+            assert_eq!(sent(&mut AgentRoutes::Table(table("a1")), "a1", &new), "changes");
+        }
     }
 
     #[test]

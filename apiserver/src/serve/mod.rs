@@ -364,7 +364,7 @@ impl Parts {
         tasks::spawn(tasks::namespaces::prepare(chain()), shutdown);
         tasks::spawn(tasks::refused_nodes::run(registry(), Arc::clone(&self.chain.access)), shutdown);
         tasks::spawn(registry().keep_storage_index(), shutdown);
-        tasks::spawn(tasks::routes::run(registry(), table), shutdown);
+        tasks::spawn(tasks::routes::run(registry(), self.addresses.subscribe(), table), shutdown);
         let (tables, rules) = watch::channel(None);
         tasks::spawn(tasks::network::run(registry(), self.members.clone(), tables), shutdown);
         let policies = tasks::policies::start(registry(), shutdown);

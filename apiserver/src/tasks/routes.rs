@@ -1,14 +1,13 @@
-//! Keeps the table of routes: the stage of encryption, and each node's address, pod address range and key. Sessions
-//! send it to their agents whenever it changes.
+//! Keeps the table of routes: the stage of encryption, each node's address, pod address range and key, and the holders
+//! of moving addresses. Sessions send it to their agents whenever it changes.
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
-use minipod_apiserver_cache::entry::CachedObject;
-use minipod_apiserver_nodes::{RouteTable, peers};
+use minipod_apiserver_nodes::{RouteTable, holders::AddressHolders, moving_addresses::AddressLists, peers};
 use minipod_apiserver_write::registry::Registry;
 use minipod_proto::{
-    Kind,
-    v1::{EncryptionStage, routes::Route},
+    Kind, Resource,
+    v1::{EncryptionStage, Node, routes::Route},
 };
 use tokio::sync::watch;
 
@@ -19,41 +18,53 @@ const SETTLE: Duration = Duration::from_millis(50);
 const SETTLE_PER_NODE: Duration = Duration::from_micros(200);
 
 /// Keeps the table up to date. It sends nothing before the cache has caught up with the store.
-pub async fn run(registry: Arc<Registry>, table: watch::Sender<Option<Arc<RouteTable>>>) {
+pub async fn run(registry: Arc<Registry>, mut lists: AddressLists, table: watch::Sender<Option<Arc<RouteTable>>>) {
     super::retry::caught_up(&registry).await;
     let cache = &registry.cache;
     let follower = cache.follow(|kind, _| kind == Kind::Node);
-    let (mut sent_stage, mut routes) = (None, BTreeMap::<String, Route>::new());
+    let (mut known_stage, mut routes) = (None, BTreeMap::<String, Route>::new());
+    let mut holders = AddressHolders::default();
     loop {
-        // Both arms are cancel safe.
+        // All arms are cancel safe.
         tokio::select! {
             () = follower.changed() => {}
             () = cache.encryption_stage_changed() => {}
+            Ok(()) = lists.changed() => {}
         }
         let stage = cache.encryption_stage();
-        let is_same_stage = sent_stage.replace(stage) == Some(stage);
+        let is_same_stage = known_stage.replace(stage) == Some(stage);
         let changes = follower.take().filter(|_| is_same_stage).unwrap_or_else(|| {
             routes.clear();
+            holders = AddressHolders::default();
             cache.all(Kind::Node).into_iter().map(|node| (None, Some(node))).collect()
         });
         for (before, after) in changes {
             if let Some(node) = before {
                 routes.remove(&node.key);
+                holders.set(&node.key, None);
             }
-            routes.extend(after.and_then(|node| Some((node.key.clone(), route(&node, stage.stage)?))));
+            let Some(entry) = after else { continue };
+            if let Some(node) = entry.object.peek().as_node() {
+                routes.extend(route(node, stage.stage).map(|route| (entry.key.clone(), route)));
+                holders.set(&entry.key, Some((node, entry.revision)));
+            }
         }
-        if !is_same_stage || table.borrow().as_ref().is_none_or(|sent| !sent.routes().iter().eq(routes.values())) {
-            table.send_replace(Some(Arc::new(RouteTable::new(routes.values().cloned().collect(), stage))));
+        let moving = match &*lists.borrow_and_update() {
+            _ if stage.stage == EncryptionStage::Off => BTreeMap::new(),
+            Some(list) => holders.of(list),
+            // A table without the moving addresses would tell the nodes that there are none.
+            None => continue,
+        };
+        if table.borrow().as_ref().is_none_or(|sent| !sent.has(routes.values(), stage, &moving)) {
+            table.send_replace(Some(Arc::new(RouteTable::new(routes.values().cloned().collect(), stage, moving))));
         }
         tokio::time::sleep(SETTLE + SETTLE_PER_NODE * u32::try_from(routes.len()).unwrap_or(u32::MAX)).await;
     }
 }
 
-fn route(entry: &CachedObject, stage: EncryptionStage) -> Option<Route> {
-    let object = entry.object.peek();
-    let node = object.as_node()?;
+fn route(node: &Node, stage: EncryptionStage) -> Option<Route> {
     let via = node.address("InternalIP").filter(|via| !via.is_empty())?.to_owned();
     let pod_cidr = Some(node.spec().pod_cidr.clone()).filter(|cidr| !cidr.is_empty())?;
     let peer = if stage == EncryptionStage::Off { None } else { peers::peer(node) };
-    Some(Route { node: entry.key.clone(), pod_cidr, via, peer })
+    Some(Route { node: node.name().to_owned(), pod_cidr, via, peer })
 }

@@ -45,6 +45,18 @@ pub fn is_own(address: IpAddr) -> bool {
     UdpSocket::bind((address, 0)).is_ok()
 }
 
+/// Whether packets for the address stay on this machine. Unlike [`is_own`], this ignores `ip_nonlocal_bind`.
+#[must_use]
+pub fn leads_here(address: IpAddr) -> bool {
+    address.is_loopback() || address_towards(address) == Some(address)
+}
+
+/// Whether other machines can call an address of this kind.
+#[must_use]
+pub fn is_callable(address: IpAddr) -> bool {
+    !address.is_loopback() && !address.is_unspecified() && !address.is_multicast()
+}
+
 /// The source addresses of this machine's default routes, that of IPv4 first.
 #[must_use]
 pub fn default_addresses() -> Vec<IpAddr> {

@@ -36,8 +36,7 @@ pub struct OtherNode {
 impl OtherNode {
     /// `None` if the node has no IPv4 address.
     pub(crate) fn plain_route(&self) -> Option<NodeRoute> {
-        let Some(IpAddr::V4(via)) = self.address else { return None };
-        Some(NodeRoute { pod_cidr: self.pod_cidr, via })
+        plain_route(self.pod_cidr, self.address)
     }
 
     /// Says for a message why the node's pods cannot be reached.
@@ -167,11 +166,7 @@ impl OtherNodes {
         }
         let paths = self.encryption.paths();
         let public = verdict::broken_peers(&paths, &self.view.peers).filter(|(peer, _)| !peer.is_behind_nat);
-        let routes = public.filter_map(|(peer, _)| match peer.address {
-            Some(IpAddr::V4(via)) => Some(NodeRoute { pod_cidr: peer.pod_cidr, via }),
-            _ => None,
-        });
-        routes.take(PROBES_AT_A_TIME).collect()
+        public.filter_map(|(peer, _)| plain_route(peer.pod_cidr, peer.address)).take(PROBES_AT_A_TIME).collect()
     }
 
     /// The large echoes that follow these answers, and the number of packets that this node's pods have sent.
@@ -257,6 +252,11 @@ impl OtherNodes {
             mtu: mtu.map_or(0, u32::cast_signed),
         })
     }
+}
+
+fn plain_route(pod_cidr: Cidr, address: Option<IpAddr>) -> Option<NodeRoute> {
+    let Some(IpAddr::V4(via)) = address else { return None };
+    Some(NodeRoute { pod_cidr, via })
 }
 
 /// Adds the nodes that a plain network cannot reach because of an IPv6 address.

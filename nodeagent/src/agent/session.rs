@@ -246,10 +246,13 @@ impl Agent {
     /// Sets the stage of encryption, and the routes to the pods of the other nodes.
     async fn use_routes(&self, message: Routes) {
         let stage = Stage::from_api(message.encryption());
+        let holders = message.moving_addresses.iter();
+        let moving = holders.filter_map(|(address, node)| Some((address.parse().ok()?, node.clone()))).collect();
         let Some(routes) = self.sessions.routes.apply(message) else { return };
         let others = routes.iter().filter(|route| route.node != self.host.node.name);
         let nodes = others.clone().filter_map(other_node).collect();
-        self.host.network.use_routes(OtherNodes { stage, nodes, peers: others.filter_map(peer).collect() }).await;
+        let peers = others.filter_map(peer).collect();
+        self.host.network.use_routes(OtherNodes { stage, nodes, peers, moving }).await;
         if self.sessions.known.follow_routes(&self.sessions.routes) {
             self.host.network.use_api(self.sessions.known.forward()).await;
         }

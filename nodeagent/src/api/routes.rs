@@ -74,7 +74,7 @@ pub fn peer(route: &Route) -> Option<Peer> {
     let OtherNode { name, pod_cidr, address } = other_node(route)?;
     let (key, is_relay, is_behind_nat) = (peer.public_key.parse().ok()?, peer.is_relay, peer.is_behind_nat);
     let endpoints = peer.endpoints.iter().filter_map(|endpoint| endpoint.parse().ok()).collect();
-    Some(Peer { name, pod_cidr, address, key, endpoints, is_relay, is_behind_nat })
+    Some(Peer { name, pod_cidr, address, key, endpoints, is_relay, is_behind_nat, moving_addresses: Vec::new() })
 }
 
 #[cfg(test)]

@@ -50,7 +50,7 @@ pub fn own_addresses(node_ip: IpAddr, server: Option<&str>, sources: Vec<IpAddr>
 /// Whether this machine has the address, and other nodes can use it.
 #[must_use]
 pub fn is_for_others(address: IpAddr) -> bool {
-    !address.is_loopback() && !address.is_unspecified() && !address.is_multicast() && ip::is_own(address)
+    ip::is_callable(address) && ip::is_own(address)
 }
 
 /// Whether the node should look for another address. `defaults` gives the source addresses of the default routes. At a

@@ -34,7 +34,7 @@ pub(crate) struct EncryptionRules {
     pub(super) address: Option<Ipv4Addr>,
     /// The machine's address into which a router translates the InternalIP (1:1 NAT).
     pub(super) private_address: Option<Ipv4Addr>,
-    /// The InternalIPs of the other nodes.
+    /// The InternalIPs of the other nodes, and the moving addresses.
     pub(super) nodes: BTreeSet<Ipv4Addr>,
     /// If false, any address outside of `nodes` may belong to a node too.
     pub(super) knows_nodes: bool,

@@ -33,6 +33,9 @@ pub struct Peer {
     pub is_relay: bool,
     /// Whether other nodes reach the node only while it keeps sending to them.
     pub is_behind_nat: bool,
+    /// The moving addresses that the node holds. The plan of encryption fills this in.
+    #[serde(skip)]
+    pub moving_addresses: Vec<Ipv4Addr>,
 }
 
 /// The facts about this node that decide which addresses its peers may have.
@@ -58,7 +61,7 @@ pub(crate) fn probe_address(pod_cidr: Cidr) -> Ipv4Addr {
 /// Whether packets for this address can mean another machine. `pod_cidr` is that of this node.
 pub(super) fn can_be_of_node(ip: Ipv4Addr, pod_cidr: Cidr, cluster_cidr: Option<Cidr>) -> bool {
     let is_taken = [pod_cidr, HELPER_RANGE].into_iter().chain(cluster_cidr).any(|range| range.contains(ip));
-    !is_taken && !ip.is_loopback() && !ip.is_unspecified() && !ip.is_multicast()
+    !is_taken && minipod_component_base::ip::is_callable(ip.into())
 }
 
 /// The InternalIP of each peer, in the order of `peers`, if it is in the peer's range set. A node chooses that address
@@ -87,7 +90,8 @@ pub(crate) fn carried_addresses(own: &OwnNode, peers: &[Peer]) -> Vec<Option<Ipv
 /// The range set of each peer, in the order of `peers`.
 pub(crate) fn range_sets(own: &OwnNode, peers: &[Peer]) -> Vec<BTreeSet<Cidr>> {
     let sets = peers.iter().zip(carried_addresses(own, peers)).map(|(peer, address)| {
-        let single_addresses = address.into_iter().chain([probe_address(peer.pod_cidr)]);
+        let single_addresses =
+            address.into_iter().chain([probe_address(peer.pod_cidr)]).chain(peer.moving_addresses.iter().copied());
         single_addresses.map(|ip| Cidr::around(ip, 32)).chain([peer.pod_cidr]).collect()
     });
     sets.collect()

@@ -1,8 +1,9 @@
 //! Decides on the routes and rules of a node with encryption. They keep packets secret without nftables and without the
 //! device: each route into the device has an `unreachable` route below it.
 //!
-//! The routes to pods are in the main table. The routes to the nodes' own addresses are in a table of the agent, which
-//! only forwarded packets and those from the pod range use. So ssh, the store and WireGuard itself keep their ways.
+//! The routes to pods are in the main table. The routes to the nodes' own and moving addresses are in a table of the
+//! agent, which only forwarded packets and those from the pod range use. So ssh, the store and WireGuard itself keep
+//! their ways.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::net::{IpAddr, Ipv4Addr};
@@ -83,6 +84,12 @@ impl PlanInputs<'_> {
         foreign.filter(|ip| can_be_of_node(*ip, self.config.pod_cidr, self.cluster_cidr)).collect()
     }
 
+    /// The moving addresses with their holders. One that this machine holds counts too, because it may move at any time.
+    fn moving_addresses(&self) -> BTreeMap<Ipv4Addr, &str> {
+        let moving = self.view.moving.iter().map(|(ip, holder)| (*ip, holder.as_str()));
+        moving.filter(|(ip, _)| can_be_of_node(*ip, self.config.pod_cidr, self.cluster_cidr)).collect()
+    }
+
     /// The machine's address that gets the packets for the InternalIP, if the peers send these through their devices.
     fn called_address(&self) -> Option<Ipv4Addr> {
         let Some(IpAddr::V4(ip)) = self.view.address else { return None };
@@ -96,9 +103,16 @@ pub(super) fn decide(inputs: &PlanInputs<'_>) -> EncryptionPlan {
     let PlanInputs { config, view, device, .. } = *inputs;
     let tables = Tables::of(&config.bridge);
     let cluster_cidr = inputs.cluster_cidr.unwrap_or(config.pod_cidr);
-    let peers: Vec<Peer> =
+    let mut peers: Vec<Peer> =
         view.peers.iter().filter(|peer| !inputs.is_here(peer.pod_cidr, peer.address)).cloned().collect();
-    let nodes = &inputs.node_addresses() | &inputs.departed;
+    let mut nodes = &inputs.node_addresses() | &inputs.departed;
+    for (ip, holder) in inputs.moving_addresses() {
+        if nodes.insert(ip)
+            && let Some(peer) = peers.iter_mut().find(|peer| peer.name == holder)
+        {
+            peer.moving_addresses.push(ip);
+        }
+    }
     let is_sending = view.stage >= Stage::Sending;
 
     // Packets for these ranges never leave in plain text. Without nftables, nothing translates a cluster IP or the
@@ -128,7 +142,7 @@ pub(super) fn decide(inputs: &PlanInputs<'_>) -> EncryptionPlan {
         for (peer, address) in peers.iter().zip(carried_addresses(&own, &peers)) {
             let route = AgentRoute { mtu: inputs.mtus.get(peer.name.as_str()).copied(), ..into_device };
             pod_routes.insert(RouteKey::of_pods(peer.pod_cidr), AgentRoute { next_hop, ..route });
-            if let Some(ip) = address.filter(|ip| nodes.contains(ip)) {
+            for ip in address.filter(|ip| nodes.contains(ip)).into_iter().chain(peer.moving_addresses.iter().copied()) {
                 routes
                     .insert(RouteKey { table: tables.nodes, destination: Cidr::around(ip, 32), metric: better }, route);
             }
@@ -215,6 +229,7 @@ pub(super) mod tests {
             endpoints: vec![([192, 0, 2, number], 7657).into()],
             is_relay: false,
             is_behind_nat: false,
+            moving_addresses: Vec::new(),
         }
     }
 
@@ -229,6 +244,8 @@ pub(super) mod tests {
         let own = OwnNode { key, pod_cidr, cluster_cidr, address };
         let mut view = ClusterView { address, service_cidr: "10.43.0.0/16".parse().ok(), ..ClusterView::default() };
         view.set_nodes(Some(stage), &peers.iter().chain(without_key).map(node_of).collect::<Vec<_>>(), peers);
+        let holders = [(101, "n1"), (102, "n3"), (103, "")];
+        view.moving = holders.map(|(last, node)| (Ipv4Addr::new(192, 0, 2, last), node.to_owned())).into();
         let addresses = [[192, 0, 2, 0], [10, 42, 0, 1], [10, 42, 9, 1]].map(Ipv4Addr::from);
         decide(&PlanInputs {
             config: &NetConfig::of_test("mp0", "/nowhere".as_ref(), "10.42.0.0/24"),
@@ -276,6 +293,9 @@ pub(super) mod tests {
             ("a node without a key", "192.0.2.3", ["dropped"; 3]),
             ("a node that has just left", "192.0.2.8", ["dropped"; 3]),
             ("the address of two nodes", "192.168.1.2", ["dropped"; 3]),
+            ("a moving address", "192.0.2.101", ["device 1200", "device 1200", "dropped"]),
+            ("a moving address of a node without a key", "192.0.2.102", ["dropped"; 3]),
+            ("a moving address without a holder", "192.0.2.103", ["dropped"; 3]),
             ("another machine", "192.0.2.77", ["plain"; 3]),
         ] {
             assert_eq!(plans.each_ref().map(|plan| fate(plan, to)), want, "{what}");

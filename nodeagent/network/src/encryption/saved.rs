@@ -1,7 +1,7 @@
 //! The node's knowledge of the cluster's network, and its file. With the file, a node that boots without an API server
 //! is encrypted and connected. A node without encryption has no file.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::net::{IpAddr, Ipv4Addr};
 use std::path::{Path, PathBuf};
@@ -31,6 +31,9 @@ pub(crate) struct ClusterView {
     /// `None` until an API server has named the other nodes. The existing plain routes stay until then.
     pub(crate) nodes: Option<Vec<OtherNode>>,
     pub(crate) peers: Vec<Peer>,
+    /// The holder of each moving address, or an empty text.
+    #[serde(default)]
+    pub(crate) moving: BTreeMap<Ipv4Addr, String>,
     /// The nodes whose plain packets need the tunnel. An encrypted node cannot probe that for its way back.
     pub(crate) tunnelled: BTreeSet<Ipv4Addr>,
 }

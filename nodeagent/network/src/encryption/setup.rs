@@ -78,6 +78,7 @@ impl Encryption {
         view.has_sent |= view.stage >= Stage::Sending;
         if view.stage == Stage::Off && !(view.has_sent && self.keep_frozen(netlink, config)) {
             (self.device, view.has_sent, view.peers) = (None, false, Vec::new());
+            view.moving.clear();
             return false;
         }
         self.is_in_kernel = true;
@@ -313,8 +314,8 @@ fn is_in_use(idle: &mut Option<(PacketCounts, Instant)>, counts: PacketCounts, n
     now < idle.get_or_insert((counts, now)).1 + FROZEN_IDLE_TIME
 }
 
-/// The addresses that have a route and have belonged to a node within [`DEPARTED_TIME`]. The routes are the record, so
-/// a restart of the agent forgets no address.
+/// The addresses that have a route, and have been a node's or a moving one within [`DEPARTED_TIME`]. The routes are the
+/// record, so a restart of the agent forgets no address.
 fn still_departed(
     departed: &mut BTreeMap<Ipv4Addr, Instant>,
     routed: impl Iterator<Item = Ipv4Addr>,
@@ -325,7 +326,7 @@ fn still_departed(
         return routed.collect();
     }
     let present: BTreeSet<IpAddr> = view.nodes().iter().filter_map(|node| node.address).collect();
-    let gone = routed.filter(|ip| !present.contains(&IpAddr::V4(*ip)));
+    let gone = routed.filter(|ip| !present.contains(&IpAddr::V4(*ip)) && !view.moving.contains_key(ip));
     *departed = gone.map(|ip| (ip, departed.get(&ip).copied().unwrap_or(now))).collect();
     departed.iter().filter(|(_, since)| now < **since + DEPARTED_TIME).map(|(ip, _)| *ip).collect()
 }

@@ -1,6 +1,7 @@
 //! The methods of [`Network`] that concern the other nodes: their routes, their encryption and their probes.
 
-use std::net::IpAddr;
+use std::collections::BTreeMap;
+use std::net::{IpAddr, Ipv4Addr};
 use std::sync::PoisonError;
 
 use minipod_component_base::report::chain;
@@ -21,6 +22,13 @@ impl Network {
     /// makes the routes the next time.
     pub fn set_behind_nat(&self, is_behind_nat: bool) {
         self.shared.with_others(|others| others.view.is_behind_nat = is_behind_nat);
+    }
+
+    /// Sets the holder of each moving address; an empty text stands for none. The packets of pods for these addresses
+    /// are encrypted like those for the holder's own address. It takes effect when the agent makes the routes the next
+    /// time.
+    pub fn set_moving_addresses(&self, holders: BTreeMap<Ipv4Addr, String>) {
+        self.shared.with_others(|others| others.view.moving = holders);
     }
 
     /// Sets the cluster's stage and all other nodes, and makes exactly the routes to their pods. If one route fails,

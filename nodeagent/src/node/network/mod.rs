@@ -6,8 +6,9 @@
 pub(super) mod tests;
 mod upkeep;
 
+use std::collections::BTreeMap;
 use std::fmt;
-use std::net::IpAddr;
+use std::net::{IpAddr, Ipv4Addr};
 use std::path::PathBuf;
 use std::str::FromStr;
 use std::sync::{Arc, Mutex};
@@ -37,6 +38,8 @@ pub struct OtherNodes {
     pub nodes: Vec<OtherNode>,
     /// The nodes that have a key. Empty in the stage Off.
     pub peers: Vec<Peer>,
+    /// The holder of each moving address, or an empty text. Empty in the stage Off.
+    pub moving: BTreeMap<Ipv4Addr, String>,
 }
 
 /// The address ranges that the cluster assigns to a node.
@@ -349,6 +352,9 @@ impl NodeNetwork {
         let node_ip = *lock(&self.node_ip);
         let set = move |network: &Network| {
             network.set_node_ip(node_ip);
+            if others.stage.is_some_and(|stage| stage != Stage::Off) {
+                network.set_moving_addresses(others.moving.clone());
+            }
             network.set_nodes(stage, &others.nodes, &others.peers)
         };
         self.perform(network, set).await;

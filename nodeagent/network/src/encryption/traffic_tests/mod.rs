@@ -76,6 +76,7 @@ impl Node {
             endpoints: machine.public_addresses.iter().map(|ip| SocketAddr::new(*ip, config.wireguard_port)).collect(),
             is_relay: false,
             is_behind_nat: false,
+            moving_addresses: Vec::new(),
         };
         let (network, pod) = (machine.run(|| Network::open(config.clone())).expect("a network"), netns());
         let pod_ip = machine.run(|| network.attach("pod", &pod, &[])).expect("a pod").ip;

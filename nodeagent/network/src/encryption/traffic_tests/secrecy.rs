@@ -137,6 +137,35 @@ fn no_marker_crosses_the_wire_whatever_happens_to_a_node() {
     capture.assert_clean(&a, "after the removal of the other node");
 }
 
+#[test]
+fn packets_for_a_moving_address_are_encrypted_for_its_holder() {
+    let mut internet = Internet::new();
+    let [a, b, c] = [1, 2, 3].map(|number| Node::new(&mut internet, number, Uplink::Public));
+    let (all, capture) = ([&a, &b, &c], Capture::start(&internet));
+    // The internet routes this address to the site of `b`, so a plain packet would show in the capture.
+    let address = Ipv4Addr::new(198, 18, 2, 200);
+    let tell_holder = |holder: &str| {
+        all.iter().for_each(|node| node.network.set_moving_addresses([(address, holder.to_owned())].into()));
+        tell_all(Stage::On, &all);
+    };
+    for holder in [&b, &c, &a, &b] {
+        ip(&holder.machine.netns, &format!("addr add {address}/32 dev eth0"));
+        tell_holder(&holder.peer.name);
+        for node in all {
+            let connection = Connection::open(&node.pod, address, &holder.machine.netns);
+            connection.carry(MARKER, &format!("from {} to {}", node.peer.name, holder.peer.name));
+            assert_eq!(connection.sender(), node.pod_ip);
+        }
+        ip(&holder.machine.netns, &format!("addr del {address}/32 dev eth0"));
+        all.iter().for_each(|node| send(&node.pod, ANY, address, MARKER));
+        capture.assert_clean(&a, &format!("while and after {} holds the address", holder.peer.name));
+    }
+    tell_holder("");
+    nft(&a.machine.netns, "flush ruleset\n");
+    send(&a.pod, ANY, address, MARKER);
+    capture.assert_clean(&a, "without a holder and without nftables");
+}
+
 /// Asserts that the packets of `forge` do not reach the socket. The packet of `control` follows them on the same
 /// way, and must be the first that arrives.
 #[track_caller]

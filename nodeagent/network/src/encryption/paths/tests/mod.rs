@@ -27,6 +27,7 @@ pub(super) fn peer(number: u16) -> Peer {
         endpoints: vec![(address, PORT).into()],
         is_relay: false,
         is_behind_nat: false,
+        moving_addresses: Vec::new(),
     }
 }
 
