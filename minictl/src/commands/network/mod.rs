@@ -63,7 +63,13 @@ pub async fn run(connection: &Connection, command: &NetworkCommand) -> Result<()
         NetworkCommand::Status => return status(client).await,
     };
     let wish = Wish { goal, ignores_absent_nodes: change.ignore_absent_nodes, is_forced };
-    walk::change(client, wish, change.timeout.unwrap_or(walk::PATIENCE)).await
+    tokio::select! {
+        ended = walk::change(client, wish, change.timeout.unwrap_or(walk::PATIENCE)) => ended,
+        _ = tokio::signal::ctrl_c() => Err(CliError::failed(
+            "interrupted; the cluster stays in the stage that it has reached",
+            "run `minictl network encrypt` or `minictl network decrypt` to finish",
+        )),
+    }
 }
 
 async fn status(client: &Client) -> Result<(), CliError> {

@@ -38,9 +38,10 @@ fn is_probing(node: &Node) -> bool {
     if node.encryption_stage() == EncryptionStage::Off {
         return needs_encryption(node);
     }
-    let mut paths = node.network().into_iter().flat_map(|network| &network.paths);
-    paths.any(|path| path.state() != State::Works)
-        || node.condition(NETWORK_UNAVAILABLE).is_some_and(|condition| condition.status == "Unknown")
+    let has = |state| node.network().into_iter().flat_map(|network| &network.paths).any(|path| path.state() == state);
+    let is = |status| node.condition(NETWORK_UNAVAILABLE).is_some_and(|condition| condition.status == status);
+    // A broken path leaves the condition false if other paths work and its other end seems to be off.
+    has(State::Undecided) || is("Unknown") || (has(State::Broken) && !is("False"))
 }
 
 #[cfg(test)]
@@ -51,7 +52,7 @@ mod tests {
     #[test]
     fn join_waits_only_for_a_path_that_is_missing() {
         let waits = |notation| nodes(notation).iter().map(is_probing).collect::<Vec<_>>();
-        assert_eq!(waits("a old; a Off cut-off; a Off nat; a On; a On b@hub c<1200"), [false; 5]);
-        assert_eq!(waits("a Off nat cut-off; a On ?b; a On !b"), [true; 3]);
+        assert_eq!(waits("a old; a Off cut-off; a Off nat; a On; a On b@hub c<1200; a On !b"), [false; 6]);
+        assert_eq!(waits("a Off nat cut-off; a On ?b; a On !b cut-off"), [true; 3]);
     }
 }

@@ -7,7 +7,7 @@ use minipod_proto::{Resource, features};
 
 /// Nodes are separated by `;`. Each has its name, its stage, `old` or `unreported`, and any of these words:
 ///
-/// - `nat`, `relay`, `ipv6`, `absent`, `unready`, `cut-off`, `no-wireguard`, `port=N`, `more=N`
+/// - `nat`, `relay`, `ipv6`, `absent`, `unready`, `cut-off`, `no-wireguard`, `port=N`, `more=N`, `key=TEXT`
 /// - a path to node b: `!b` (broken), `?b` (undecided), `b@hub` (relayed), `b<1200` (narrow)
 pub fn nodes(notation: &str) -> Vec<Node> {
     notation.split(';').filter(|words| !words.trim().is_empty()).map(node).collect()
@@ -36,6 +36,7 @@ fn node(notation: &str) -> Node {
             ("cut-off", _) => is_cut_off = "True",
             ("no-wireguard", _) => network.problem = "install wireguard-go".to_owned(),
             (_, Some(("port", port))) => network.port = port.parse().expect("a port"),
+            (_, Some(("key", key))) => network.public_key = key.to_owned(),
             (_, Some(("more", count))) => network.more_paths = count.parse().expect("a number"),
             _ => network.paths.push(path(word)),
         }

@@ -12,7 +12,7 @@ pub mod status;
 #[cfg(test)]
 mod tests;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::Ipv6Addr;
 
 use minipod_proto::Resource;
@@ -57,14 +57,17 @@ pub struct Survey<'a> {
     present: BTreeMap<&'a str, &'a Node>,
     /// The number of all nodes.
     count: usize,
+    /// The public keys that several nodes have.
+    shared_keys: BTreeSet<&'a str>,
 }
 
 impl<'a> Survey<'a> {
     /// `nodes` are all nodes of the cluster.
     pub fn new(nodes: impl IntoIterator<Item = &'a Node>) -> Survey<'a> {
-        let mut survey = Survey::default();
+        let (mut survey, mut keys) = (Survey::default(), BTreeSet::new());
         for node in nodes {
             survey.count += 1;
+            survey.shared_keys.extend(key_of(node).filter(|key| !keys.insert(*key)));
             if !is_absent(node) {
                 survey.present.insert(node.name(), node);
             }
@@ -151,6 +154,10 @@ impl<'a> Survey<'a> {
         let is_alone = self.count > 0 && self.present.len() < 2;
         (!names.is_empty() && !is_alone).then(|| Remark::new(Weight::Risk, text))
     }
+}
+
+fn key_of(node: &Node) -> Option<&str> {
+    node.network().map(|network| network.public_key.as_str()).filter(|key| !key.is_empty())
 }
 
 /// Whether other nodes reach this node only while it keeps sending to them.

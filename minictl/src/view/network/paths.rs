@@ -9,7 +9,7 @@ use minipod_proto::encryption::{RELAY_LABEL, is_relay};
 use minipod_proto::v1::node_path::State;
 use minipod_proto::v1::{EncryptionStage, Node, NodePath};
 
-use super::{MAX_NAMES, Remark, Survey, Weight, is_behind_nat, listed};
+use super::{MAX_NAMES, Remark, Survey, Weight, is_behind_nat, key_of, listed};
 
 /// The way in which a path is unusual, the worst first.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -42,6 +42,8 @@ enum Cause {
     NoCommonIpVersion,
     /// The node is behind NAT, and the other end is not known.
     OwnNat,
+    /// WireGuard cannot tell one end from another node.
+    SharedKey,
 }
 
 impl Survey<'_> {
@@ -114,7 +116,7 @@ impl Survey<'_> {
         let mut groups: BTreeMap<(Shape<'_>, Option<Cause>), Vec<&str>> = BTreeMap::new();
         for (other, shape) in paths {
             let is_indirect = !matches!(shape, Shape::Narrow(_));
-            let cause = is_indirect.then(|| cause(node, self.present.get(other).copied()));
+            let cause = is_indirect.then(|| self.cause(node, self.present.get(other).copied()));
             groups.entry((shape, cause)).or_default().push(other);
         }
         let mut remarks = Vec::new();
@@ -152,6 +154,9 @@ impl Survey<'_> {
                 let router = if is_behind_nat(node) { ", and let UDP out through the NAT router" } else { "" };
                 return format!("{off}a firewall probably drops the packets; open {ports}{router}");
             }
+            Cause::SharedKey => {
+                return "one end has the key of another node; remove one of these two, and join it anew".to_owned();
+            }
             Cause::OwnNat if is_broken => {
                 return format!("{off}it or a relay needs an open UDP port; `minictl network status` says which");
             }
@@ -171,19 +176,21 @@ impl Survey<'_> {
              NAME {RELAY_LABEL}=true"
         )
     }
+
+    fn cause(&self, node: &Node, other: Option<&Node>) -> Cause {
+        let shares_key = |end: &Node| key_of(end).is_some_and(|key| self.shared_keys.contains(key));
+        match other {
+            Some(other) if shares_key(node) || shares_key(other) => Cause::SharedKey,
+            None if is_behind_nat(node) => Cause::OwnNat,
+            Some(other) if ip_versions(node).is_disjoint(&ip_versions(other)) => Cause::NoCommonIpVersion,
+            Some(other) if is_behind_nat(node) && is_behind_nat(other) => Cause::BothBehindNat,
+            _ => Cause::ClosedPort,
+        }
+    }
 }
 
 fn has_device(node: &Node) -> bool {
     node.encryption_stage() >= EncryptionStage::Prepared && node.network_problem().is_none()
-}
-
-fn cause(node: &Node, other: Option<&Node>) -> Cause {
-    match other {
-        None if is_behind_nat(node) => Cause::OwnNat,
-        Some(other) if ip_versions(node).is_disjoint(&ip_versions(other)) => Cause::NoCommonIpVersion,
-        Some(other) if is_behind_nat(node) && is_behind_nat(other) => Cause::BothBehindNat,
-        _ => Cause::ClosedPort,
-    }
 }
 
 /// The versions of IP in which a node has an address: 4, 6 or both.

@@ -48,6 +48,12 @@ fn each_trouble_has_its_cause_and_its_remedy() {
             "a On !c; b On !c; c On !a !b",
             format!("Fault: node c has no working path to nodes a and b: {closed} node c"),
         ),
+        (
+            "a On !b key=1; b On key=2; c On absent key=2",
+            "Fault: node a has no working path to node b: one end has the key of another node; remove one of these \
+             two, and join it anew"
+                .to_owned(),
+        ),
         ("a On !b; b On nat", format!("Fault: node b has no working path to node a: {closed} node a, {router}")),
         ("a On ?b; b On", format!("Note: node a has no answer yet from node b; if none comes: {closed} nodes a and b")),
         (
