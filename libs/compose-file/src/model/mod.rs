@@ -1,0 +1,137 @@
+//! A project after interpolation and merges, with every short syntax in its long form. Paths of the user's machine are
+//! absolute. Each key of the Compose specification has a field or appears as an [`UntypedKey`]. Keys that begin with
+//! `x-` are dropped, except `x-minipod`.
+
+mod parts;
+mod service;
+
+use std::{collections::BTreeMap, path::PathBuf};
+
+pub use parts::*;
+pub use service::*;
+
+use crate::problem::{ComposeProblem, FilePlace};
+
+/// A value with its line.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct Written<T> {
+    /// The value.
+    pub value: T,
+    /// The line of its key, or of its item in a list.
+    pub place: FilePlace,
+    /// A part of the value came from a variable or an `env_file`. Such a value may be secret, so no message may have it.
+    /// The default in `${NAME:-default}` does not count, because it stands in the compose file.
+    pub from_variable: bool,
+}
+
+/// YAML without a type of its own, after interpolation and merges.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum LooseValue {
+    /// No value.
+    Null,
+    /// Text, a number or a boolean. An unquoted boolean is `true` or `false`, and a number is decimal.
+    Text(String),
+    /// A list.
+    List(Vec<Written<LooseValue>>),
+    /// A map, in the order of the files.
+    Map(Vec<(String, Written<LooseValue>)>),
+}
+
+/// A key of the specification that has no field. A key whose value is null, false or empty does not appear.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct UntypedKey {
+    /// The path below the service or the other owner, without positions in lists and without names of networks, such as
+    /// `logging`, `deploy.endpoint_mode`, `networks.ipv4_address` or `volumes.bind.propagation`.
+    pub key: String,
+    /// Its value and line.
+    pub value: Written<LooseValue>,
+}
+
+/// A whole project. It has only those volumes, networks, configs and secrets that an active service uses.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct ComposeProject {
+    /// Lower-case letters, digits, `-` and `_`. It begins with a letter or a digit.
+    pub name: String,
+    /// The directory at which relative paths begin.
+    pub directory: PathBuf,
+    /// The compose files, without those of `include` and `extends`.
+    pub files: Vec<PathBuf>,
+    /// The services without profiles, and those with an active profile.
+    pub services: BTreeMap<String, ComposeService>,
+    /// The names of the other services. The files have not lost them, so `up` must not remove them.
+    pub inactive_services: Vec<String>,
+    /// Named volumes.
+    pub volumes: BTreeMap<String, ComposeVolume>,
+    /// Networks, with `default` if a service uses it.
+    pub networks: BTreeMap<String, ComposeNetwork>,
+    /// Configs.
+    pub configs: BTreeMap<String, ComposeContent>,
+    /// Secrets.
+    pub secrets: BTreeMap<String, ComposeContent>,
+    /// `x-minipod`.
+    pub minipod: Option<Written<LooseValue>>,
+    /// `models`.
+    pub untyped: Vec<UntypedKey>,
+    /// Warnings, such as variables that are not set.
+    pub warnings: Vec<ComposeProblem>,
+}
+
+/// An entry of the project's `volumes`.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct ComposeVolume {
+    /// The line of its key.
+    pub place: FilePlace,
+    /// `name`, or the older `external.name`.
+    pub name: Option<Written<String>>,
+    /// The volume exists outside of the project.
+    pub external: bool,
+    /// `driver`.
+    pub driver: Option<Written<String>>,
+    /// `driver_opts`.
+    pub driver_opts: BTreeMap<String, Written<String>>,
+    /// `labels`.
+    pub labels: BTreeMap<String, Written<String>>,
+    /// `x-minipod`.
+    pub minipod: Option<Written<LooseValue>>,
+}
+
+/// An entry of the project's `networks`.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct ComposeNetwork {
+    /// The line of its key. An implied `default` has the first file, without a line.
+    pub place: FilePlace,
+    /// `name`, or the older `external.name`.
+    pub name: Option<Written<String>>,
+    /// The network exists outside of the project.
+    pub external: bool,
+    /// The network has no way to the outside.
+    pub internal: bool,
+    /// `driver`.
+    pub driver: Option<Written<String>>,
+    /// `attachable`, `driver_opts`, `enable_ipv4`, `enable_ipv6`, `ipam`, `labels`.
+    pub untyped: Vec<UntypedKey>,
+}
+
+/// An entry of the project's `configs` or `secrets`.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct ComposeContent {
+    /// The line of its key.
+    pub place: FilePlace,
+    /// `name`, or the older `external.name`.
+    pub name: Option<Written<String>>,
+    /// The source of its bytes.
+    pub source: Written<ContentSource>,
+    /// `driver`, `driver_opts`, `labels`, `template_driver`.
+    pub untyped: Vec<UntypedKey>,
+}
+
+/// The source of a config or a secret.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum ContentSource {
+    /// `file`. This crate does not read it.
+    File(PathBuf),
+    /// `content`, or the value of the variable that `environment` names.
+    Text(String),
+    /// `external`, or a secret that has only a `driver`.
+    External,
+}

@@ -1,0 +1,226 @@
+//! The values of a service's keys. A field without a comment has the meaning of the key with its name.
+#![allow(missing_docs)]
+
+use std::{collections::BTreeMap, net::IpAddr, ops::RangeInclusive, path::PathBuf, time::Duration};
+
+use super::Written;
+
+/// `build`.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct ImageBuild {
+    /// An absolute path, or the address of a repository.
+    pub context: String,
+    /// As written: absolute, or relative to the context.
+    pub dockerfile: Option<String>,
+    pub dockerfile_inline: Option<String>,
+    /// A name without a value has the value of the variable, and is missing if that is not set.
+    pub args: BTreeMap<String, Written<String>>,
+    pub target: Option<String>,
+    pub labels: BTreeMap<String, Written<String>>,
+    /// Absolute paths, addresses, or `service:NAME`.
+    pub additional_contexts: BTreeMap<String, Written<String>>,
+    /// `default`, or `ID=PATH`.
+    pub ssh: Vec<String>,
+    /// `target` is the secret's id in the Dockerfile.
+    pub secrets: Vec<Written<ContentMount>>,
+    pub cache_from: Vec<String>,
+    pub cache_to: Vec<String>,
+    pub tags: Vec<String>,
+    pub platforms: Vec<String>,
+    pub extra_hosts: Vec<Written<ExtraHost>>,
+    pub network: Option<String>,
+    pub shm_size_bytes: Option<u64>,
+    pub no_cache: bool,
+    pub pull: bool,
+}
+
+/// An entry of `post_start` or `pre_stop`.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct LifecycleHook {
+    pub command: Vec<String>,
+    pub user: Option<String>,
+    pub working_dir: Option<String>,
+}
+
+/// `healthcheck`. Docker's defaults are not filled in: 30 s for `interval` and `timeout`, and 3 for `retries`. A value
+/// of 0 asks for the default, so it is `None` here.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct Healthcheck {
+    pub test: HealthTest,
+    pub interval: Option<Duration>,
+    pub timeout: Option<Duration>,
+    pub start_period: Option<Duration>,
+    pub start_interval: Option<Duration>,
+    pub retries: Option<u32>,
+}
+
+/// The command of a healthcheck.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub enum HealthTest {
+    /// No `test`: the image's command counts.
+    #[default]
+    OfImage,
+    /// `disable: true` or `NONE`.
+    Disabled,
+    /// `CMD`, with at least one word.
+    Command(Vec<String>),
+    /// `CMD-SHELL` or a text: the arguments after `/bin/sh -c`, at least one.
+    Shell(Vec<String>),
+}
+
+/// `restart`.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum RestartRule {
+    No,
+    Always,
+    UnlessStopped,
+    OnFailure { max_retries: Option<u32> },
+}
+
+/// An entry of `depends_on`.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct ServiceDependency {
+    pub condition: DependencyCondition,
+    /// If false, a failure of the other service is only a warning.
+    pub required: bool,
+    /// A change of the other service restarts this one.
+    pub restart: bool,
+}
+
+/// The state of another service that a service waits for.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum DependencyCondition {
+    Started,
+    Healthy,
+    CompletedSuccessfully,
+}
+
+/// One port of a container.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct PortMapping {
+    /// The container's port, from 1.
+    pub target: u16,
+    /// The machine's port. With a range, any one of its ports will do. `None` means any free port.
+    pub published: Option<RangeInclusive<u16>>,
+    pub host_ip: Option<IpAddr>,
+    pub protocol: PortProtocol,
+    pub name: Option<String>,
+    pub app_protocol: Option<String>,
+    /// `mode: host`.
+    pub is_host_mode: bool,
+}
+
+/// The protocol of a port.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub enum PortProtocol {
+    #[default]
+    Tcp,
+    Udp,
+    Sctp,
+}
+
+/// An entry of `links`.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct ServiceLink {
+    pub service: String,
+    pub alias: Option<String>,
+}
+
+/// An entry of `extra_hosts`.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct ExtraHost {
+    pub host: String,
+    /// An IP address without brackets, or `host-gateway`. This crate does not check it.
+    pub address: String,
+}
+
+/// An entry of `volumes` or `tmpfs`.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct ServiceMount {
+    pub source: MountSource,
+    /// The path in the container, without `.`, `..` and a slash at its end. Docker begins a relative one at `/`, so it
+    /// is absolute here.
+    pub target: String,
+    pub read_only: bool,
+}
+
+/// The content of a mount.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum MountSource {
+    /// A key of the project's `volumes`, or without a name an anonymous volume.
+    Volume { name: Option<String>, subpath: Option<String>, nocopy: bool },
+    /// A path of the user's machine. `is_relative`: it was written as `./x`, `../x` or `~/x`, and not as `/x`.
+    /// `create_host_path`: Docker makes a missing directory.
+    Bind { path: PathBuf, is_relative: bool, create_host_path: bool },
+    /// `options` has the other options of the key `tmpfs`, such as `noexec` or `uid=1000`.
+    Tmpfs { size_bytes: Option<u64>, mode: Option<u32>, options: Vec<String> },
+    /// The files of an image.
+    Image { image: String, subpath: Option<String> },
+    /// The type `npipe` or `cluster`.
+    Other { kind: String },
+}
+
+/// An entry of a service's `configs` or `secrets`.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct ContentMount {
+    /// A key of the project's `configs` or `secrets`.
+    pub source: String,
+    /// The absolute path in the container. The default is `/SOURCE` for a config, and `/run/secrets/SOURCE` for a
+    /// secret.
+    pub target: String,
+    pub uid: Option<u32>,
+    pub gid: Option<u32>,
+    pub mode: Option<u32>,
+}
+
+/// An entry of `devices`.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct DeviceMapping {
+    /// A path of the machine, or a name of the Container Device Interface such as `nvidia.com/gpu=all`.
+    pub source: String,
+    pub target: String,
+    /// Letters of `rwm`.
+    pub permissions: String,
+}
+
+/// A request for devices such as GPUs.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct DeviceRequest {
+    pub driver: Option<String>,
+    /// `None` means all, or those of `device_ids`.
+    pub count: Option<u32>,
+    pub device_ids: Vec<String>,
+    /// Has `gpu` for the key `gpus`.
+    pub capabilities: Vec<String>,
+}
+
+/// An entry of `ulimits`. -1 means no limit.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct UlimitPair {
+    pub soft: i64,
+    pub hard: i64,
+}
+
+/// Limits or reservations. A value of 0 means none, so it is `None` here.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct ResourceAmounts {
+    pub cpu_millis: Option<Written<u64>>,
+    pub memory_bytes: Option<Written<u64>>,
+}
+
+/// The keys of `deploy` that have no twin in the service.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct DeploySettings {
+    /// `replicated`, `global`, `replicated-job` or `global-job`.
+    pub mode: Option<Written<String>>,
+    /// `placement.constraints`, such as `node.labels.disk == ssd`.
+    pub constraints: Vec<Written<String>>,
+    /// `update_config.order`: `start-first` or `stop-first`.
+    pub update_order: Option<Written<String>>,
+    /// `update_config.parallelism`.
+    pub update_parallelism: Option<Written<u32>>,
+    /// `update_config.failure_action`: `continue`, `rollback` or `pause`.
+    pub update_failure_action: Option<Written<String>>,
+    /// `update_config.monitor`.
+    pub update_monitor: Option<Written<Duration>>,
+}

@@ -1,0 +1,174 @@
+//! A service of a project.
+
+use std::{collections::BTreeMap, time::Duration};
+
+use super::{LooseValue, UntypedKey, Written, parts::*};
+use crate::problem::FilePlace;
+
+/// A service. A field without a comment of its own has the meaning of the key with its name.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+#[allow(missing_docs)]
+pub struct ComposeService {
+    /// The line of the service's name.
+    pub place: FilePlace,
+    /// A service has `image`, `build` or both, unless it has the untyped key `provider`.
+    pub image: Option<Written<String>>,
+    pub build: Option<Written<ImageBuild>>,
+    /// `always`, `never`, `missing` (also for `if_not_present`), `build`, `refresh`, `daily`, `weekly` or `every_...`.
+    pub pull_policy: Option<Written<String>>,
+    pub platform: Option<Written<String>>,
+    pub profiles: Vec<String>,
+
+    /// A text is split as a shell splits it. An empty list removes the image's command.
+    pub command: Option<Written<Vec<String>>>,
+    /// As `command`.
+    pub entrypoint: Option<Written<Vec<String>>>,
+    /// `environment` over `env_file`. A name without a value has the value of the variable, and is missing if that
+    /// is not set.
+    pub environment: BTreeMap<String, Written<String>>,
+    pub working_dir: Option<Written<String>>,
+    /// `USER` or `USER:GROUP`, each a name or a number.
+    pub user: Option<Written<String>>,
+    pub group_add: Vec<Written<String>>,
+    pub init: Option<Written<bool>>,
+    pub tty: Option<Written<bool>>,
+    pub stdin_open: Option<Written<bool>>,
+    pub stop_signal: Option<Written<String>>,
+    pub stop_grace_period: Option<Written<Duration>>,
+    pub post_start: Vec<Written<LifecycleHook>>,
+    pub pre_stop: Vec<Written<LifecycleHook>>,
+    pub healthcheck: Option<Written<Healthcheck>>,
+    /// `restart`, or else `deploy.restart_policy`.
+    pub restart: Option<Written<RestartRule>>,
+    /// With the services that `links`, `volumes_from` and `service:NAME` imply. All of them are active, and form no
+    /// circle.
+    pub depends_on: BTreeMap<String, Written<ServiceDependency>>,
+
+    /// One entry for each port of a range.
+    pub ports: Vec<Written<PortMapping>>,
+    /// One entry for each port of a range. Only `target` and `protocol` are set.
+    pub expose: Vec<Written<PortMapping>>,
+    /// The networks, each with the service's aliases in it. It has `default` if the service names neither a network nor
+    /// a `network_mode`.
+    pub networks: BTreeMap<String, Written<Vec<String>>>,
+    /// Such as `host`, `none`, `bridge`, `service:NAME` or `container:NAME`.
+    pub network_mode: Option<Written<String>>,
+    pub links: Vec<Written<ServiceLink>>,
+    pub container_name: Option<Written<String>>,
+    pub hostname: Option<Written<String>>,
+    pub domainname: Option<Written<String>>,
+    pub extra_hosts: Vec<Written<ExtraHost>>,
+    pub dns: Vec<Written<String>>,
+    pub dns_search: Vec<Written<String>>,
+    pub dns_opt: Vec<Written<String>>,
+
+    /// `volumes`, and then `tmpfs`. Each target appears once.
+    pub mounts: Vec<Written<ServiceMount>>,
+    /// `SERVICE` or `container:NAME`, perhaps with `:ro` or `:rw`.
+    pub volumes_from: Vec<Written<String>>,
+    pub configs: Vec<Written<ContentMount>>,
+    pub secrets: Vec<Written<ContentMount>>,
+    pub devices: Vec<Written<DeviceMapping>>,
+    pub shm_size_bytes: Option<Written<u64>>,
+
+    pub privileged: Option<Written<bool>>,
+    pub read_only: Option<Written<bool>>,
+    /// As written, such as `NET_ADMIN`, `CAP_NET_ADMIN` or `all`.
+    pub cap_add: Vec<Written<String>>,
+    pub cap_drop: Vec<Written<String>>,
+    pub security_opt: Vec<Written<String>>,
+    pub sysctls: BTreeMap<String, Written<String>>,
+    pub ulimits: BTreeMap<String, Written<UlimitPair>>,
+    pub pid: Option<Written<String>>,
+    pub ipc: Option<Written<String>>,
+
+    /// `scale` or `deploy.replicas`.
+    pub replicas: Option<Written<u32>>,
+    /// `cpus` and `mem_limit`, or `deploy.resources.limits`.
+    pub limits: ResourceAmounts,
+    /// `mem_reservation`, or `deploy.resources.reservations`.
+    pub reservations: ResourceAmounts,
+    /// `pids_limit` or `deploy.resources.limits.pids`. -1 means no limit.
+    pub pids_limit: Option<Written<i64>>,
+    /// `gpus` and `deploy.resources.reservations.devices`.
+    pub device_requests: Vec<Written<DeviceRequest>>,
+    pub deploy: DeploySettings,
+
+    /// `labels` over `label_file`.
+    pub labels: BTreeMap<String, Written<String>>,
+    pub annotations: BTreeMap<String, Written<String>>,
+    /// `x-minipod`.
+    pub minipod: Option<Written<LooseValue>>,
+    /// The other keys. [`UNTYPED_SERVICE_KEYS`] lists all that can appear.
+    pub untyped: Vec<UntypedKey>,
+}
+
+/// Every key that [`ComposeService::untyped`] can have.
+pub const UNTYPED_SERVICE_KEYS: &[&str] = &[
+    "attach",
+    "blkio_config",
+    "build.entitlements",
+    "build.isolation",
+    "build.privileged",
+    "build.provenance",
+    "build.sbom",
+    "build.ulimits",
+    "cgroup",
+    "cgroup_parent",
+    "cpu_count",
+    "cpu_percent",
+    "cpu_period",
+    "cpu_quota",
+    "cpu_rt_period",
+    "cpu_rt_runtime",
+    "cpu_shares",
+    "cpuset",
+    "credential_spec",
+    "deploy.endpoint_mode",
+    "deploy.labels",
+    "deploy.placement.max_replicas_per_node",
+    "deploy.placement.preferences",
+    "deploy.resources.reservations.devices.options",
+    "deploy.resources.reservations.generic_resources",
+    "deploy.restart_policy.delay",
+    "deploy.restart_policy.window",
+    "deploy.rollback_config",
+    "deploy.update_config.delay",
+    "deploy.update_config.max_failure_ratio",
+    "develop",
+    "device_cgroup_rules",
+    "external_links",
+    "gpus.options",
+    "isolation",
+    "logging",
+    "mac_address",
+    "mem_swappiness",
+    "memswap_limit",
+    "models",
+    "networks.driver_opts",
+    "networks.gw_priority",
+    "networks.interface_name",
+    "networks.ipv4_address",
+    "networks.ipv6_address",
+    "networks.link_local_ips",
+    "networks.mac_address",
+    "networks.priority",
+    "oom_kill_disable",
+    "oom_score_adj",
+    "post_start.environment",
+    "post_start.privileged",
+    "pre_stop.environment",
+    "pre_stop.privileged",
+    "provider",
+    "pull_refresh_after",
+    "runtime",
+    "storage_opt",
+    "use_api_socket",
+    "userns_mode",
+    "uts",
+    "volumes.bind.propagation",
+    "volumes.bind.recursive",
+    "volumes.bind.selinux",
+    "volumes.consistency",
+    "volumes.volume.labels",
+];

@@ -1,0 +1,65 @@
+//! Places in files, and the problems that name them.
+
+use std::{fmt, sync::Arc};
+
+/// A line of a file.
+#[derive(Debug, Clone, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub struct FilePlace {
+    /// The file as messages name it: relative to the working directory if it is below it. Empty for the command line.
+    pub file: Arc<str>,
+    /// The line, from 1. 0 stands for the whole file.
+    pub line: u32,
+}
+
+impl fmt::Display for FilePlace {
+    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self.line {
+            0 => write!(out, "{}", self.file),
+            line => write!(out, "{}:{line}", self.file),
+        }
+    }
+}
+
+/// An error or a warning, such as `compose.yaml:7: services.web.ports: found "80:x", want ...`.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
+pub struct ComposeProblem {
+    /// The file and the line.
+    pub place: FilePlace,
+    /// The path of keys, such as `services.web.ports`. May be empty.
+    pub key: String,
+    /// The fault, and what would be right. It never has the value of a variable.
+    pub message: String,
+}
+
+impl ComposeProblem {
+    /// A problem of the key at this place.
+    pub fn new(place: &FilePlace, key: impl Into<String>, message: impl Into<String>) -> Self {
+        Self { place: place.clone(), key: key.into(), message: message.into() }
+    }
+}
+
+/// Writes one line. Control characters appear as escapes, because names and keys come from the files.
+impl fmt::Display for ComposeProblem {
+    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let place = self.place.to_string();
+        let parts: Vec<&str> =
+            [place.as_str(), &self.key, &self.message].into_iter().filter(|part| !part.is_empty()).collect();
+        for letter in parts.join(": ").chars() {
+            if letter.is_control() { write!(out, "{}", letter.escape_default())? } else { write!(out, "{letter}")? }
+        }
+        Ok(())
+    }
+}
+
+/// All errors of a project, in the order of files and lines. Prints one line for each.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct ComposeProblems(pub Vec<ComposeProblem>);
+
+impl fmt::Display for ComposeProblems {
+    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let lines: Vec<String> = self.0.iter().map(ToString::to_string).collect();
+        out.write_str(&lines.join("\n"))
+    }
+}
+
+impl std::error::Error for ComposeProblems {}
