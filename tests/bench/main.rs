@@ -2,6 +2,7 @@
 //! each result as a line `key value`. `cargo xtask bench NAME` builds this program for release, runs it, prints a table
 //! and writes a JSON file.
 
+mod compose;
 mod failover;
 mod gateway;
 mod kubernetes_api;
@@ -116,6 +117,8 @@ enum Bench {
     Network,
     /// From `minictl up` to the first running pod.
     Up,
+    /// `compose up` of three services and the release of one, beside Docker Compose.
+    Compose(compose::Flags),
     /// The time to get over the loss of the store's leader, of an API server and of a node.
     Failover(failover::Flags),
     /// The gateway beside nginx, haproxy and traefik.
@@ -172,6 +175,7 @@ async fn main() -> ExitCode {
         Bench::Gateway(flags) => ("gateway", gateway::run(flags)),
         Bench::Network => ("network", network::run().await.map_err(|error| error.to_string())),
         Bench::Up => ("up", up::run()),
+        Bench::Compose(flags) => ("compose", compose::run(&flags).await),
         Bench::Login => ("login", login::run().await),
         Bench::Failover(flags) => ("failover", failover::run(&flags).await),
         Bench::Volumes(flags) => ("volumes", volumes::run(&flags).await),

@@ -2,8 +2,9 @@
 //! of them.
 
 use crate::dist::Profile;
+use crate::docker::Daemon;
 use crate::platform::Platform;
-use crate::{dist, images, judge, programs, run, setup};
+use crate::{compose, dist, images, judge, programs, run, setup};
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
@@ -70,6 +71,7 @@ const BENCHES: &[Bench] = &[
     Bench { name: "access", binary: "minipod-bench", arguments: &["access"], needs: &[] },
     Bench { name: "login", binary: "minipod-bench", arguments: &["login"], needs: &[] },
     Bench { name: "up", binary: "minipod-bench", arguments: &["up"], needs: &[] },
+    Bench { name: "compose", binary: "minipod-bench", arguments: &["compose"], needs: &[] },
     Bench { name: "failover", binary: "minipod-bench", arguments: &["failover"], needs: &[] },
     Bench { name: "volumes", binary: "minipod-bench", arguments: &["volumes"], needs: setup::VOLUME_PEERS },
     Bench { name: "gateway", binary: "minipod-bench", arguments: &["gateway"], needs: setup::GATEWAY_PEERS },
@@ -110,8 +112,13 @@ pub fn run(arguments: &[&str]) -> Result<(), String> {
     }
     let mut command = prepare(bench, build)?;
     command.args(bench.arguments).args(rest).stderr(Stdio::inherit());
+    let docker = (name == "compose").then(|| compose::install().and_then(|()| Daemon::ensure())).transpose()?;
     run::step(&format!("measure {name}"));
-    let done = command.stdin(Stdio::null()).output().map_err(|e| format!("start {}: {e}", run::shown(&command)))?;
+    let done = command.stdin(Stdio::null()).output();
+    if let Some(daemon) = docker {
+        daemon.stop();
+    }
+    let done = done.map_err(|e| format!("start {}: {e}", run::shown(&command)))?;
     let mut figures = figures(&String::from_utf8_lossy(&done.stdout))?;
     // The figures of a benchmark that has failed in a later part are still valid.
     if !figures.is_empty() {

@@ -102,6 +102,13 @@ pub const BROWSER: &[Need] = &[
     need("libnss3-tools", "certutil", "lets it trust the cluster's CA"),
 ];
 
+/// Packages that the test of docs/first-hour.md needs.
+pub const FIRST_HOUR: &[Need] = &[
+    need("podman", "podman", "builds the app's image"),
+    // This package has the server's program too, and starts no daemon.
+    need("redis-tools", "redis-check-rdb", "the image of the database"),
+];
+
 /// Packages that the benchmarks against podman need.
 pub const PODMAN: &[Need] = &[
     need("podman", "podman", "the benchmarks compare with it"),

@@ -120,5 +120,8 @@ pub fn bytes(prefix: &Path) -> Result<u64, String> {
 }
 
 fn copy_into(files: impl IntoIterator<Item = PathBuf>, dir: &Path) -> Result<(), String> {
-    files.into_iter().try_for_each(|file| images::copy(&file, &dir.join(file.file_name().unwrap_or_default())))
+    files.into_iter().try_for_each(|file| {
+        let target = dir.join(file.file_name().unwrap_or_default());
+        if file.is_dir() { copy_into(run::entries(&file)?, &target) } else { images::copy(&file, &target) }
+    })
 }

@@ -53,6 +53,7 @@ const HEAVY: &[(&str, &str)] = &[
 /// The tests of the step `long`, in the same form.
 const LONG: &[(&str, &str)] = &[
     ("tests", "clocks::every_jump"),
+    ("tests", "compose::first_hour::"),
     ("tests", "gateway::browser::"),
     ("tests install", "troubles::three_api_servers"),
 ];

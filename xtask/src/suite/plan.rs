@@ -118,8 +118,10 @@ fn build_matching(
     for (target, test) in tests.iter().filter(|(target, test)| matches(target, test)) {
         chosen.entry((*target).clone()).or_default().extend(test.split("::").next().map(str::to_owned));
     }
-    if tests.iter().any(|(target, test)| test.starts_with("gateway::browser::") && matches(target, test)) {
-        setup::install(setup::BROWSER)?;
+    for (module, needs) in [("gateway::browser::", setup::BROWSER), ("compose::first_hour::", setup::FIRST_HOUR)] {
+        if tests.iter().any(|(target, test)| test.starts_with(module) && matches(target, test)) {
+            setup::install(needs)?;
+        }
     }
     let needs_images = chosen.keys().any(|target| {
         target.kind == TargetKind::Test && matches!(target.dir.split('/').next(), Some("tests" | "nodeagent"))
@@ -138,6 +140,7 @@ fn download(steps: &[Step]) -> Result<(), String> {
     }
     if steps.contains(&Step::Long) {
         setup::install(setup::BROWSER)?;
+        setup::install(setup::FIRST_HOUR)?;
     }
     if steps.contains(&Step::Vm) || steps.contains(&Step::Long) { vm::install() } else { Ok(()) }
 }
