@@ -22,3 +22,5 @@ pub const POD_LEVEL_RESIZE: &str = "InPlacePodLevelResourcesVerticalScaling";
 pub const INIT_CONTAINER_RESIZE: &str = "InPlacePodVerticalScalingInitContainers";
 /// The node's agent gives volumes their first content, see [`crate::fill`].
 pub const FILL_VOLUMES: &str = "FillVolumes";
+/// The node's agent keeps, sends and fetches the images that belong to the cluster.
+pub const CLUSTER_IMAGES: &str = "ClusterImages";

@@ -92,7 +92,7 @@ const CUSTOM: Row = Row {
 };
 
 kinds! {
-    66 kinds;
+    67 kinds;
     Pod "pods" "po" "v1" Namespaced Typed All;
     Node "nodes" "no" "v1" Cluster Typed;
     Namespace "namespaces" "ns" "v1" Cluster Typed;
@@ -159,6 +159,7 @@ kinds! {
     ClusterBackupPlan "clusterbackupplans" "" "minipod.dev/v1" Cluster Json Status;
     MutatingAdmissionPolicy "mutatingadmissionpolicies" "" "admissionregistration.k8s.io/v1" Cluster Json;
     MutatingAdmissionPolicyBinding "mutatingadmissionpolicybindings" "" "admissionregistration.k8s.io/v1" Cluster Json;
+    ClusterImage "clusterimages" "" "minipod.dev/v1" Cluster Json Status;
 }
 
 impl Kind {

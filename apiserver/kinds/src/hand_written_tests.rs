@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 
+use minipod_cluster_images as images;
 use minipod_identity::rbac;
 use minipod_kube_schema::{Message, inlined};
 use minipod_proto::{Kind, data_kinds as data, sidecars, v1::PinnedImage};
@@ -87,6 +88,11 @@ fn a_hand_written_type_has_the_fields_of_its_message() {
         (plan, "spec.exclude", fields::<data::Exclusion>()),
         (plan, "spec.hooks", fields::<data::Hook>()),
         (plan, "status", fields::<data::PlanStatus>()),
+        (&[Kind::ClusterImage], "spec", fields::<images::ClusterImageSpec>()),
+        (&[Kind::ClusterImage], "status", fields::<images::ClusterImageStatus>()),
+        (&[Kind::ClusterImage], "status.versions", fields::<images::ImageVersion>()),
+        (&[Kind::ClusterImage], "status.versions.config", fields::<images::ImageBlob>()),
+        (&[Kind::ClusterImage], "status.versions.layers", fields::<images::ImageLayer>()),
         (&[Kind::Role], "", fields::<rbac::Role>()),
         (&[Kind::ClusterRole], "", fields::<rbac::ClusterRole>()),
         (&[Kind::ClusterRole], "aggregationRule", fields::<rbac::AggregationRule>()),

@@ -10,6 +10,7 @@
 mod api_service;
 mod certificate_signing_request;
 mod claim_data;
+mod cluster_image;
 mod component_status;
 mod controller_revision;
 mod cron_job;
@@ -155,6 +156,7 @@ fn strategy_of(kind: Kind) -> &'static dyn AnyStrategy {
         Kind::VolumeRestore => &claim_data::volume_restore::VolumeRestoreStrategy,
         Kind::BackupDestination => &claim_data::backup_destination::BackupDestinationStrategy,
         Kind::BackupPlan | Kind::ClusterBackupPlan => &claim_data::backup_plan::BackupPlanStrategy,
+        Kind::ClusterImage => &cluster_image::ClusterImageStrategy,
         Kind::Custom => &custom_resource::CustomResourceStrategy,
     }
 }

@@ -280,6 +280,16 @@ fn columns(kind: Kind) -> (&'static [Column], &'static [Column]) {
         | Kind::BackupDestination
         | Kind::BackupPlan
         | Kind::ClusterBackupPlan => data_columns(kind),
+        Kind::ClusterImage => (
+            &[
+                ("IMAGE", Text(".spec.image")),
+                ("VERSIONS", Length(".status.versions[*]")),
+                ("AVAILABLE", Any(r#".status.conditions[?(@.type=="Available")].status"#)),
+                ("REDUNDANT", Any(r#".status.conditions[?(@.type=="Redundant")].status"#)),
+                AGE,
+            ],
+            &[],
+        ),
         _ => (&[AGE], &[]),
     }
 }

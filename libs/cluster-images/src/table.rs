@@ -1,0 +1,76 @@
+//! All images of the cluster, as the session of a node brings them.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use bytes::Bytes;
+use minipod_proto::v1::ClusterImageChanges;
+use serde::{Deserialize, Serialize};
+
+use crate::object::{ImageBlob, ImageVersion, named_versions, version_for};
+
+/// One ClusterImage.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct ImageRow {
+    /// The normalised name, such as `docker.io/library/web:1`.
+    pub image: String,
+    /// The oldest comes first.
+    pub versions: Vec<ImageVersion>,
+}
+
+impl ImageRow {
+    /// The row as a value of `ClusterImageChanges.rows`.
+    pub fn encode(&self) -> Bytes {
+        serde_json::to_vec(self).unwrap_or_default().into()
+    }
+
+    /// The version that the name stands for on a node of this architecture.
+    pub fn current(&self, architecture: &str) -> Option<&ImageVersion> {
+        version_for(self.versions.iter().filter(|version| version.current), architecture)
+    }
+}
+
+/// The images of the cluster.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ImageTable {
+    /// By the name of the ClusterImage.
+    pub rows: BTreeMap<String, ImageRow>,
+}
+
+impl ImageTable {
+    /// Takes one message of a session. The table is whole after a message without `has_more`. A row that cannot be read
+    /// keeps its former content.
+    pub fn apply(&mut self, changes: &ClusterImageChanges) {
+        if changes.is_complete {
+            self.rows.clear();
+        }
+        for name in &changes.removed_rows {
+            self.rows.remove(name);
+        }
+        let rows = changes.rows.iter();
+        self.rows.extend(rows.filter_map(|(name, json)| Some((name.clone(), serde_json::from_slice(json).ok()?))));
+    }
+
+    /// The version that a pod gets on a node of this architecture. `reference` is a name in any spelling,
+    /// `NAME@DIGEST` with an id or a manifest's digest, or such a digest alone.
+    pub fn find(&self, reference: &str, architecture: &str) -> Option<(&ImageRow, &ImageVersion)> {
+        self.rows.values().find_map(|row| {
+            Some((row, version_for(named_versions(&row.image, &row.versions, reference), architecture)?))
+        })
+    }
+
+    /// The blobs that a node must not delete.
+    pub fn kept_by(&self, node: &str) -> BTreeSet<ImageBlob> {
+        self.blobs_of(|version| version.keepers().any(|keeper| keeper == node))
+    }
+
+    /// The blobs that the cluster counts on a node to have. If the node lacks one, it calls `ImageBlobs.ReportLoss`.
+    pub fn expected_on(&self, node: &str) -> BTreeSet<ImageBlob> {
+        self.blobs_of(|version| version.nodes.iter().any(|keeper| keeper == node))
+    }
+
+    fn blobs_of(&self, is_wanted: impl Fn(&ImageVersion) -> bool) -> BTreeSet<ImageBlob> {
+        let versions = self.rows.values().flat_map(|row| &row.versions);
+        versions.filter(|version| is_wanted(version)).flat_map(ImageVersion::blobs).collect()
+    }
+}

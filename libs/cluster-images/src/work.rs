@@ -1,0 +1,110 @@
+//! The orders about images that the API server gives to an agent, and the answers. Each order has a tunnel of its own.
+
+use bytes::Bytes;
+use minipod_proto::v1::{open_stream::Request, tunnel_frame::Frame};
+use serde::{Deserialize, Serialize, de::DeserializeOwned};
+use tonic::Status;
+
+use crate::object::{ImageBlob, ImageVersion};
+
+/// Maximum size of a frame or message with the bytes of blobs.
+pub const BLOB_FRAME_BYTES: usize = 256 << 10;
+
+/// An order. The agent keeps each blob that `Missing`, `Receive` or `Describe` has found or stored for an hour, or until
+/// a later change of the table makes the node its keeper. The API server records the copy in that time.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub enum ImageWork {
+    /// Asks which of these blobs the node lacks. The answer is [`ImageAnswer::Missing`].
+    Missing(Vec<ImageBlob>),
+    /// The API server sends the bytes of these blobs as `data` frames, one blob after the other. A frame may cross the
+    /// border of two blobs. The agent checks each digest, and ends the tunnel when all blobs would survive a power cut.
+    /// It keeps the complete blobs of a broken tunnel. RESOURCE_EXHAUSTED: its disk is full.
+    Receive(Vec<ImageBlob>),
+    /// The agent sends the bytes of these blobs in the same way. NOT_FOUND, before any data: it lacks one. DATA_LOSS: a
+    /// blob did not match its digest, and the agent has deleted it.
+    Send(Vec<ImageBlob>),
+    /// Reads an archive whose files the node has as blobs, and checks that its layers can be unpacked. No name changes on
+    /// the node. The answer is [`ImageAnswer::Described`]. Afterwards the node has each blob that the answer names.
+    Describe {
+        /// A single file with an empty path is the whole archive, perhaps compressed.
+        files: Vec<ArchiveFile>,
+        /// As in `ImageLoadStart`.
+        name: String,
+        /// As in `ImageLoadStart`.
+        entrypoint: Vec<String>,
+    },
+    /// Fetches and unpacks a version, which the node's table may not have yet. The answer is the frame `imageLoaded`.
+    Provide {
+        /// The normalised name. If the version is current, the name then stands for it on this node, as after a load.
+        image: String,
+        /// The version.
+        version: ImageVersion,
+    },
+}
+
+/// A file of an archive.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ArchiveFile {
+    /// Its path in the tar file, without `./`.
+    pub path: String,
+    /// Its content. A link has the content of its target.
+    pub blob: ImageBlob,
+}
+
+/// The answer to an order, in the frame `imageAnswer`.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub enum ImageAnswer {
+    /// See [`ImageWork::Missing`].
+    Missing {
+        /// The part of the order that the node lacks.
+        blobs: Vec<ImageBlob>,
+        /// The bytes that the node can store before its disk is too full for pods.
+        room_bytes: u64,
+    },
+    /// The images of an archive, for all architectures whose blobs it has.
+    Described(Vec<DescribedImage>),
+}
+
+/// One image of an archive, for one architecture.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct DescribedImage {
+    /// At least one normalised name with a tag.
+    pub names: Vec<String>,
+    /// The API server fills in `load`, `current` and the nodes.
+    pub version: ImageVersion,
+}
+
+impl ImageWork {
+    /// The order as the request of a tunnel.
+    pub fn to_request(&self) -> Request {
+        Request::ImageWork(encode(self))
+    }
+
+    /// Reads the content of `OpenStream.imageWork`.
+    ///
+    /// # Errors
+    /// UNIMPLEMENTED for an order of a later release.
+    pub fn decode(json: &[u8]) -> Result<ImageWork, Status> {
+        decode(json)
+    }
+}
+
+impl ImageAnswer {
+    /// The answer as the frame of a tunnel.
+    pub fn to_frame(&self) -> Frame {
+        Frame::ImageAnswer(encode(self))
+    }
+
+    /// The answer in a frame, if it has one.
+    pub fn in_frame(frame: Frame) -> Option<ImageAnswer> {
+        if let Frame::ImageAnswer(json) = frame { decode(&json).ok() } else { None }
+    }
+}
+
+fn encode(message: &impl Serialize) -> Bytes {
+    serde_json::to_vec(message).unwrap_or_default().into()
+}
+
+fn decode<T: DeserializeOwned>(json: &[u8]) -> Result<T, Status> {
+    serde_json::from_slice(json).map_err(|error| Status::unimplemented(format!("read a message about images: {error}")))
+}
