@@ -107,6 +107,10 @@ impl ClusterView for Cache {
         shared(kinds.flat_map(|kind| kind.in_group(ObjectGroup::OwnedBy(uid), "")))
     }
 
+    fn is_locked_secret(&self, key: &str) -> bool {
+        self.read().locked.contains(key)
+    }
+
     fn obeys_owners(&self, uid: &str) -> bool {
         self.read().old_dependents.as_ref().is_some_and(|old| old.is_empty() || !old.contains(&uid_digest(uid)))
     }

@@ -32,6 +32,7 @@ pub mod dormant;
 #[macro_use]
 mod generated;
 mod network;
+pub mod release_sources;
 pub mod service_cidr;
 pub mod service_traffic;
 mod shared;

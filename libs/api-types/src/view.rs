@@ -27,6 +27,11 @@ pub trait ClusterView {
     /// are ignored.
     fn obeys_owners(&self, uid: &str) -> bool;
 
+    /// Whether the Secret `namespace/name` exists, although the view lacks it, because this server cannot decrypt it.
+    fn is_locked_secret(&self, _key: &str) -> bool {
+        false
+    }
+
     /// The pods that have any version of the container that a Sidecar adds. `source` is the Sidecar's kind and name,
     /// such as `Sidecar/logs`.
     fn pods_with_helper(&self, namespace: &str, source: &str) -> Vec<SharedObject> {

@@ -1,0 +1,108 @@
+//! The records of a guarded Deployment about its *sources*: the ConfigMaps and Secrets that its template names.
+//!
+//! Each revision has immutable *copies* of them. No record is derived from the content of a source, because more users
+//! may read pods and ReplicaSets than Secrets.
+
+use std::{collections::BTreeMap, fmt};
+
+use minipod_proto::{
+    Kind,
+    v1::{Object, ObjectMeta},
+};
+
+/// The annotation of a Deployment that lists the sources which get no copies, such as `Secret/tls,ConfigMap/flags`.
+pub const IGNORES: &str = "minipod.dev/release-ignores";
+/// The annotation of a ReplicaSet with the [`SourceTable`] of the suffixes of its copies' names.
+pub const COPIES: &str = "minipod.dev/sources";
+/// The annotation of a ReplicaSet with its [`pinned_images`].
+pub const PINNED_IMAGES: &str = "minipod.dev/images";
+/// The annotation of a copy with the name of its source.
+pub const COPY_OF: &str = "minipod.dev/copy-of";
+/// The annotation of a copy with the uid and the resourceVersion of its source, as `UID/VERSION`.
+pub const COPY_OF_VERSION: &str = "minipod.dev/copy-of-version";
+/// The suffix for an optional source that was missing. No object gets that name, so the pods never see the source.
+pub const ABSENT: &str = "absent-at-release";
+/// The type of a Deployment's condition whose message begins with the [`SourceTable`] of the resourceVersions that the
+/// controller has seen. The status is `False` while the controller waits for further changes.
+pub const CONDITION: &str = "SourcesSettled";
+
+/// A ConfigMap or a Secret in the namespace of its user. It prints as `Secret/db`.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
+pub struct SourceName {
+    /// `ConfigMap` or `Secret`.
+    pub kind: Kind,
+    /// The object's name.
+    pub name: String,
+}
+
+impl SourceName {
+    /// Reads `KIND/NAME`. The kind may have any case.
+    #[must_use]
+    pub fn parse(text: &str) -> Option<SourceName> {
+        let (word, name) = text.trim().split_once('/').filter(|(_, name)| !name.is_empty())?;
+        let kind = [Kind::ConfigMap, Kind::Secret].into_iter().find(|kind| kind.name().eq_ignore_ascii_case(word))?;
+        Some(SourceName { kind, name: name.to_owned() })
+    }
+
+    /// The source of a copy; `None` for any other object.
+    #[must_use]
+    pub fn of_copy(object: &Object) -> Option<SourceName> {
+        let kind = object.kind_of().filter(|kind| matches!(kind, Kind::ConfigMap | Kind::Secret))?;
+        Some(SourceName { kind, name: object.meta().annotations.get(COPY_OF)?.clone() })
+    }
+
+    /// The name of the copy with this suffix.
+    #[must_use]
+    pub fn copy_name(&self, suffix: &str) -> String {
+        let stem: String = self.name.chars().take(252_usize.saturating_sub(suffix.len())).collect();
+        format!("{}-{suffix}", stem.trim_end_matches('.'))
+    }
+}
+
+impl fmt::Display for SourceName {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(formatter, "{}/{}", self.kind.name(), self.name)
+    }
+}
+
+/// One word for each source. It prints as `ConfigMap/app=WORD,Secret/db=WORD`.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct SourceTable(pub BTreeMap<SourceName, String>);
+
+impl SourceTable {
+    /// Reads a text up to its first blank, and skips wrong entries.
+    #[must_use]
+    pub fn parse(text: &str) -> SourceTable {
+        let entries = pairs(text.split(' ').next().unwrap_or_default());
+        SourceTable(entries.filter_map(|(source, word)| Some((SourceName::parse(source)?, word.to_owned()))).collect())
+    }
+
+    /// The suffixes of a ReplicaSet's copies.
+    #[must_use]
+    pub fn copies_of(set: &ObjectMeta) -> SourceTable {
+        set.annotations.get(COPIES).map(|text| SourceTable::parse(text)).unwrap_or_default()
+    }
+}
+
+impl fmt::Display for SourceTable {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let entries: Vec<String> = self.0.iter().map(|(source, word)| format!("{source}={word}")).collect();
+        formatter.write_str(&entries.join(","))
+    }
+}
+
+/// The entries of a Deployment's annotation [`IGNORES`]. A wrong entry is an `Err`.
+pub fn ignored(deployment: &ObjectMeta) -> impl Iterator<Item = Result<SourceName, &str>> {
+    let entries = deployment.annotations.get(IGNORES).into_iter().flat_map(|text| text.split(','));
+    entries.map(str::trim).filter(|entry| !entry.is_empty()).map(|entry| SourceName::parse(entry).ok_or(entry))
+}
+
+/// The loaded images of a ReplicaSet: the reference in its template, and the id of the version that its pods get. The
+/// annotation has the form `app:v1=sha256:ID,tool=sha256:ID`.
+pub fn pinned_images(set: &ObjectMeta) -> impl Iterator<Item = (&str, &str)> {
+    set.annotations.get(PINNED_IMAGES).into_iter().flat_map(|text| pairs(text))
+}
+
+fn pairs(text: &str) -> impl Iterator<Item = (&str, &str)> {
+    text.split(',').filter_map(|entry| entry.split_once('='))
+}
