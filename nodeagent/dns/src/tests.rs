@@ -148,6 +148,7 @@ fn write_services(file: &Path) {
     let mut services = vec![
         service("web", "10.43.0.9", 1),
         service("db", "None", 2),
+        service("my-db", "None", 1),
         service("many", "None", 99),
         service("empty", "None", 0),
         alias("alias", "web.n.svc.cluster.local"),
@@ -182,6 +183,7 @@ async fn names_get_their_records() {
         ("WEB.n.svc.cluster.local", A, "NoError 10.43.0.9"),
         ("web.n.svc.cluster.local", ANY, "NoError 0 100 80 web.n.svc.cluster.local. 10.43.0.9"),
         ("db.n.svc.cluster.local", A, "NoError 10.42.0.1 10.42.0.2"),
+        ("My_db.n.svc.cluster.local", A, "NoError 10.42.0.1"),
         ("db-2.db.n.svc.cluster.local", A, "NoError 10.42.0.2"),
         ("10-42-0-1.web.n.svc.cluster.local", A, "NoError 10.42.0.1"),
         ("db-1.web.n.svc.cluster.local", A, "NoError 10.42.0.1"),

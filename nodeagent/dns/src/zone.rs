@@ -109,6 +109,10 @@ impl Zone {
             ["svc" | "pod"] | [_, "pod"] => Some(Vec::new()),
             [address, _, "pod"] => Some(vec![RData::A(address.replace('-', ".").parse::<Ipv4Addr>().ok()?.into())]),
             [namespace, "svc"] => self.namespaces.contains_key(namespace).then(Vec::new),
+            // Compose files call `my_db`, and no Service may have such a name.
+            [service, namespace, "svc"] if service.contains('_') => {
+                self.find(&format!("{}.{namespace}.svc.{CLUSTER_DOMAIN}", service.replace('_', "-")))
+            }
             [ref below @ .., service, namespace, "svc"] => {
                 let names = self.namespaces.get(namespace)?.get(service)?;
                 names.records.get(name).cloned().or_else(|| names.endpoint(below))

@@ -11,6 +11,8 @@ use minipod_podshim::assignment::SHARED_MEMORY;
 use minipod_podshim::protocol::{
     Capabilities, ContainerSpec, IdRange, Limits, LogSpec, Rlimit, Rootfs, SandboxSpec, Sysctl, User, Window,
 };
+use minipod_proto::Resource as _;
+use minipod_proto::runtime::USER_ANNOTATION_PREFIX;
 use minipod_proto::v1::{Container, Pod, PodSpec, SecurityContext};
 
 use super::ConfigError;
@@ -81,12 +83,14 @@ pub struct Input<'a> {
     pub open_files: Option<(u64, u64)>,
 }
 
-/// The user to look up in the image: the container's `runAsUser`, else the pod's, else the image's own user.
+/// The user to look up in the image: the container's `runAsUser`, else the pod's, else the pod's annotation for the
+/// container, else the image's own user.
 #[must_use]
 pub fn user_text(pod: &Pod, container: &Container, image: &ImageConfig) -> String {
     let own = container.security_context.as_ref().and_then(|context| context.run_as_user);
     let of_pod = || pod.spec().security_context.as_ref().and_then(|context| context.run_as_user);
-    own.or_else(of_pod).map_or_else(|| image.user.clone(), |uid| uid.to_string())
+    let annotated = pod.meta().annotations.get(&format!("{USER_ANNOTATION_PREFIX}{}", container.name));
+    own.or_else(of_pod).map_or_else(|| annotated.unwrap_or(&image.user).clone(), |uid| uid.to_string())
 }
 
 /// The source of a pod's /dev/shm.
@@ -471,6 +475,11 @@ pub(super) mod tests {
         let image = ImageConfig { user: "web:7".into(), ..ImageConfig::default() };
         let mut pod = pod();
         assert_eq!(user_text(&pod, &pod.spec().containers[0].clone(), &image), "web:7");
+        let container = pod.spec().containers[0].clone();
+        for (name, user) in [("another-container", "web:7"), (container.name.as_str(), "db:staff")] {
+            pod.meta_mut().annotations.insert(format!("{USER_ANNOTATION_PREFIX}{name}"), "db:staff".into());
+            assert_eq!(user_text(&pod, &container, &image), user);
+        }
         let of_pod = PodSecurityContext { run_as_user: Some(5), ..PodSecurityContext::default() };
         pod.spec_mut().security_context = Some(of_pod);
         assert_eq!(user_text(&pod, &pod.spec().containers[0].clone(), &image), "5");
