@@ -1,0 +1,144 @@
+//! The result of a translation: the objects, and the steps around them as data.
+
+use std::path::PathBuf;
+
+use minipod_compose_file::{ComposeProblem, DependencyCondition, ImageBuild, PortProtocol, Written};
+use minipod_proto::{Kind, v1::Object};
+
+/// The label of each object and pod of a project. Its value is the name of the project's namespace.
+pub const PROJECT_LABEL: &str = "compose.minipod.dev/project";
+/// The label of a service's own objects and of its pods. Its value is the [`object_name`](crate::object_name) of the
+/// service. Claims, and the objects of `configs`, `secrets` and `networks`, belong to the project and lack it.
+pub const SERVICE_LABEL: &str = "compose.minipod.dev/service";
+/// The annotation of a Job with a hash of its pods' template, variables and files. A Job cannot change, so a stored Job
+/// with another value must be deleted before the new one is created.
+pub const FINGERPRINT_ANNOTATION: &str = "compose.minipod.dev/fingerprint";
+
+/// The kinds that a translation makes, except namespaces and claims. An object of these kinds that has
+/// [`PROJECT_LABEL`] and is not in the plan was lost by the file. Claims have the label too, and are left out here
+/// because they have data. Entrances come first, and the policies that protect the pods come last.
+pub const REMOVABLE_KINDS: [Kind; 8] = [
+    Kind::Ingress,
+    Kind::BackupPlan,
+    Kind::Deployment,
+    Kind::Job,
+    Kind::Service,
+    Kind::ConfigMap,
+    Kind::Secret,
+    Kind::NetworkPolicy,
+];
+
+/// All that `up` does for a project.
+#[derive(Debug, Clone, Default)]
+pub struct ComposePlan {
+    /// The namespace of all objects.
+    pub namespace: String,
+    /// The objects in the order of their creation: the namespace, all that pods need, the workloads in the order of
+    /// `services`, and the BackupPlan.
+    pub objects: Vec<PlannedObject>,
+    /// The active services. Each comes after those that it waits for.
+    pub services: Vec<PlannedService>,
+    /// The values of [`SERVICE_LABEL`] for the services of inactive profiles. The file has not lost their objects.
+    pub inactive_services: Vec<String>,
+    /// Objects of the namespace that the file calls `external`. Somebody else must have made them.
+    pub external_objects: Vec<ExternalObject>,
+    /// Keys without effect, and differences from Docker, in the order of their lines.
+    pub notes: Vec<ComposeProblem>,
+}
+
+/// An object to apply.
+#[derive(Debug, Clone)]
+pub struct PlannedObject {
+    /// The object, with its namespace and labels, and without defaults.
+    pub object: Object,
+    /// The [names](PlannedService::name) of the services that need it. Empty if the whole project needs it.
+    pub services: Vec<String>,
+}
+
+/// A claim, a ConfigMap or a Secret that must exist.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct ExternalObject {
+    /// Its kind.
+    pub kind: Kind,
+    /// Its name.
+    pub name: String,
+    /// The names of the services that need it.
+    pub services: Vec<String>,
+    /// The message for the case that it is missing.
+    pub if_missing: ComposeProblem,
+}
+
+/// The steps for one service.
+#[derive(Debug, Clone)]
+pub struct PlannedService {
+    /// Its name in the file.
+    pub name: String,
+    /// `Deployment`, or `Job` for a one-off service.
+    pub workload_kind: Kind,
+    /// The name of the workload, and the value of [`SERVICE_LABEL`] on its pods. With `network_mode: service:NAME`,
+    /// services share a workload. All of them then wait for the same other services.
+    pub workload: String,
+    /// The name of its container in the pods.
+    pub container: String,
+    /// The name of its image, which is the key in [`PinnedImages`](crate::PinnedImages).
+    pub image: String,
+    /// The way to build `image`.
+    pub build: Option<Written<ImageBuild>>,
+    /// The services to wait for before the workload is applied.
+    pub waits_for: Vec<AwaitedService>,
+    /// The volumes for which its pods wait, unless the claim has got its first content already.
+    pub uploads: Vec<PlannedUpload>,
+    /// The ways to reach it from outside.
+    pub entrances: Vec<ServiceEntrance>,
+}
+
+/// A service that another one waits for.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct AwaitedService {
+    /// Its name in the file.
+    pub service: String,
+    /// `Started`: a container of its present template runs or has run. `Healthy`: its rollout is complete.
+    /// `CompletedSuccessfully`: its Job is complete.
+    pub condition: DependencyCondition,
+    /// If false, its failure is only a warning.
+    pub is_required: bool,
+}
+
+/// A directory that is the first content of a claim.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct PlannedUpload {
+    /// The absolute path on the user's machine.
+    pub directory: PathBuf,
+    /// The name of the claim, and of the volume in the pods.
+    pub volume: String,
+}
+
+/// A way to reach a service.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum ServiceEntrance {
+    /// A host of the Ingress that has the name of the service's container.
+    Host {
+        /// The host's name.
+        host: String,
+        /// The path, at least `/`.
+        path: String,
+    },
+    /// A port of the nodes.
+    Published {
+        /// The name of the Service. The status of a LoadBalancer has the addresses.
+        service_object: String,
+        /// The port. `None` if the cluster chooses it: it is the `nodePort` of the Service's port `target`.
+        port: Option<u16>,
+        /// The container's port.
+        target: u16,
+        /// The protocol.
+        protocol: PortProtocol,
+    },
+    /// A port that the file binds to a loopback address. Only `minictl port-forward` reaches it.
+    Loopback {
+        /// The port on the user's machine.
+        port: u16,
+        /// The container's port.
+        target: u16,
+    },
+}
