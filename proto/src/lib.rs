@@ -21,6 +21,7 @@
 //! - [`default_tolerations`] and [`token_volume`] have the parts that the API server adds to a new pod.
 //! - [`node_loss`] decides what happens to the pods of a lost or tainted node.
 //! - [`encryption`] has the stages of the encrypted network, and decides which nodes are relays.
+//! - [`releases`] has the annotations and the verdict of guarded Deployments.
 //! - [`sleep`] has the annotations and conditions of workloads that sleep.
 //! - [`sleep_ignore`] has the annotations for the traffic that does not keep them awake.
 #![forbid(unsafe_code)]
@@ -62,6 +63,7 @@ pub mod problem;
 pub mod quantity;
 pub mod references;
 pub mod refused_ports;
+pub mod releases;
 pub mod resize;
 pub mod resources;
 mod room;

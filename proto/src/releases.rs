@@ -1,0 +1,191 @@
+//! The annotations and the verdict of Deployments with guarded releases. `docs/releases.md` describes them for users.
+//!
+//! The user writes [`ReleaseSettings`] on a Deployment. Its controller writes a [`ReleaseVerdict`], in one write with
+//! the Deployment's status.
+
+use std::collections::BTreeMap;
+
+use serde::{Deserialize, Serialize};
+
+use crate::{
+    duration,
+    problem::Problem,
+    v1::{LogsRequest, ObjectMeta},
+};
+
+/// The annotation with which a Deployment asks for guarded releases.
+pub const RELEASE: &str = "minipod.dev/release";
+/// The only value of [`RELEASE`].
+pub const GUARDED: &str = "Guarded";
+/// The annotation with the ConfigMaps and Secrets whose changes are no release, such as `Secret/tls,ConfigMap/flags`.
+pub const IGNORES: &str = "minipod.dev/release-ignores";
+/// The annotation that lets a failed release go back although its pods have claims: `true` or `false`.
+pub const BACK_WITH_CLAIMS: &str = "minipod.dev/release-back-with-claims";
+/// The annotation with the shortest time for which the ready pods of a step are watched.
+pub const WATCH: &str = "minipod.dev/release-watch";
+/// All annotations that a user writes.
+pub const SETTINGS: [&str; 4] = [RELEASE, IGNORES, BACK_WITH_CLAIMS, WATCH];
+
+/// The mark that gives [`RELEASE`] its effect. The API server adds it when a client writes the Deployment.
+pub const ENFORCED: &str = "minipod.dev/release-enforced";
+/// The annotation of a Deployment with its [`ReleaseVerdict`] in JSON. Only the controller can write it.
+pub const RECORD: &str = "minipod.dev/release-record";
+/// The annotation of a ReplicaSet that is not proved yet: the most ready pods that its status may show.
+pub const READY_LIMIT: &str = "minipod.dev/ready-limit";
+/// The condition of a Deployment that shows the verdict to people. Its reason is a [`ReleasePhase`].
+pub const CONDITION: &str = "Released";
+/// In a request for the logs of a [`FailedPod`], this name of a container asks for the lines that the API server keeps.
+pub const LAST_LINES: &str = "@release";
+
+/// The default of [`WATCH`].
+pub const DEFAULT_WATCH_S: u32 = 5;
+/// The highest value of [`WATCH`].
+pub const MAX_WATCH_S: u32 = 3600;
+
+/// The annotations of a guarded Deployment.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct ReleaseSettings {
+    /// [`WATCH`], rounded up.
+    pub watch_s: u32,
+    /// [`BACK_WITH_CLAIMS`].
+    pub goes_back_with_claims: bool,
+}
+
+impl ReleaseSettings {
+    /// The settings of a stored Deployment. `None` if its releases are not guarded.
+    #[must_use]
+    pub fn of(deployment: &ObjectMeta) -> Option<ReleaseSettings> {
+        let annotations = &deployment.annotations;
+        is_guarded(deployment).then(|| ReleaseSettings {
+            watch_s: annotations.get(WATCH).and_then(|text| watch_s(text)).unwrap_or(DEFAULT_WATCH_S),
+            goes_back_with_claims: annotations.get(BACK_WITH_CLAIMS).is_some_and(|text| text == "true"),
+        })
+    }
+
+    /// The wrong values of [`RELEASE`], [`WATCH`] and [`BACK_WITH_CLAIMS`].
+    #[must_use]
+    pub fn problems(annotations: &BTreeMap<String, String>) -> Vec<Problem> {
+        let mut problems = Vec::new();
+        for (name, allowed) in [(RELEASE, &[GUARDED][..]), (BACK_WITH_CLAIMS, &["true", "false"])] {
+            let wrong = annotations.get(name).filter(|text| !allowed.contains(&text.as_str()));
+            problems.extend(wrong.map(|text| Problem::not_supported(path_of(name), text, allowed)));
+        }
+        if let Some(text) = annotations.get(WATCH).filter(|text| watch_s(text).is_none()) {
+            problems.push(Problem::invalid(path_of(WATCH), text, "want a duration from 1s to 1h, such as 30s"));
+        }
+        problems
+    }
+}
+
+fn watch_s(text: &str) -> Option<u32> {
+    let time = duration::parse(text).ok().filter(|time| time.as_secs() >= 1)?;
+    u32::try_from(time.as_millis().div_ceil(1000)).ok().filter(|seconds| *seconds <= MAX_WATCH_S)
+}
+
+/// The path of an annotation in a [`Problem`].
+#[must_use]
+pub fn path_of(annotation: &str) -> String {
+    format!("metadata.annotations[{annotation}]")
+}
+
+/// Whether a Deployment has [`RELEASE`], with or without effect.
+#[must_use]
+pub fn asks_for_guard(deployment: &ObjectMeta) -> bool {
+    deployment.annotations.get(RELEASE).is_some_and(|text| text == GUARDED)
+}
+
+/// Whether the releases of a stored Deployment are guarded.
+#[must_use]
+pub fn is_guarded(deployment: &ObjectMeta) -> bool {
+    asks_for_guard(deployment) && deployment.annotations.contains_key(ENFORCED)
+}
+
+/// How far the release of a revision is.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub enum ReleasePhase {
+    /// The pods change, and the result is open.
+    #[default]
+    Watching,
+    /// All pods have the revision, and have passed their watch. This stays so whatever happens to them later.
+    Released,
+    /// The release has failed, and the pods of the last good revision return.
+    GoingBack,
+    /// The release has failed, and the pods have returned.
+    RolledBack,
+    /// The release has failed, and stays because its pods have claims. It goes on if they recover.
+    Held,
+    /// The release has failed, and has no revision to go back to. It goes on if its pods recover.
+    Failed,
+    /// The release has failed, and no pod of the last good revision starts either.
+    Waiting,
+}
+
+impl ReleasePhase {
+    /// The reason of [`CONDITION`].
+    #[must_use]
+    pub fn reason(self) -> &'static str {
+        match self {
+            ReleasePhase::Watching => "Watching",
+            ReleasePhase::Released => "Released",
+            ReleasePhase::GoingBack => "GoingBack",
+            ReleasePhase::RolledBack => "RolledBack",
+            ReleasePhase::Held => "Held",
+            ReleasePhase::Failed => "Failed",
+            ReleasePhase::Waiting => "Waiting",
+        }
+    }
+
+    /// Whether the release has failed.
+    #[must_use]
+    pub fn has_failed(self) -> bool {
+        !matches!(self, ReleasePhase::Watching | ReleasePhase::Released)
+    }
+}
+
+/// The pod that has made a release fail.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct FailedPod {
+    /// The pod's name. The pod is gone after a release has gone back.
+    pub name: String,
+    /// The container with the fault.
+    pub container: String,
+}
+
+impl FailedPod {
+    /// The request for the container's last lines. It needs the right to read the pod's logs, and works also when the
+    /// pod is gone.
+    #[must_use]
+    pub fn last_lines_request(&self, namespace: &str) -> LogsRequest {
+        let (namespace, pod, container) = (namespace.to_owned(), self.name.clone(), LAST_LINES.to_owned());
+        LogsRequest { namespace, pod, container, ..LogsRequest::default() }
+    }
+}
+
+/// The result of a Deployment's newest release. It is about the present spec when `status.observedGeneration` has
+/// reached the generation. The condition `SourcesSettled` says which ConfigMaps and Secrets the controller has seen.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+pub struct ReleaseVerdict {
+    /// How far the release is.
+    pub phase: ReleasePhase,
+    /// The name of the ReplicaSet that is released.
+    pub set: String,
+    /// The name of the last ReplicaSet that has passed its watch. It is empty if there is none.
+    #[serde(skip_serializing_if = "String::is_empty")]
+    pub stable: String,
+    /// Why the release has failed. The text has no output of a container.
+    #[serde(skip_serializing_if = "String::is_empty")]
+    pub cause: String,
+    /// The pod of `cause`. A release that admission refuses has none.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub failed_pod: Option<FailedPod>,
+}
+
+impl ReleaseVerdict {
+    /// The stored verdict of a Deployment. `None` if it is not guarded, or if its controller has not seen it yet.
+    #[must_use]
+    pub fn of(deployment: &ObjectMeta) -> Option<ReleaseVerdict> {
+        serde_json::from_str(deployment.annotations.get(RECORD).filter(|_| is_guarded(deployment))?).ok()
+    }
+}
