@@ -6,6 +6,7 @@
 //! commands     one file for each command, with its options
 //!
 //! operations   starts and follows moves, backups and restores
+//! releases     follows the release of a Deployment
 //! resources    finds custom resources, and sends requests to Kubernetes' HTTP API
 //! targets      finds the objects that a command line names, such as `pod/web`
 //! waking       wakes a workload for a command, and waits for its pods
@@ -55,6 +56,7 @@ mod members;
 mod objects;
 mod operations;
 mod pod_choice;
+mod releases;
 mod resources;
 mod services;
 mod sites;

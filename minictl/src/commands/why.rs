@@ -128,6 +128,7 @@ async fn explain_workload(connection: &Connection, word: &str) -> Result<(), Cli
         lines.splice(1..1, refused.iter().map(|line| format!("  {line}")));
     }
     why_held::add_to(&mut lines, &object, &pods, &events);
+    super::why_release::add_to(&mut lines, connection, &object, &pods).await;
     super::why_sleep::add_to(&mut lines, connection, &object, &pods).await;
     lines.extend(super::why_placement::one_node(connection, kind, &pods).await);
     lines.extend(cut_off_nodes(connection, &pods).await);

@@ -12,6 +12,7 @@ pub mod network;
 pub mod outlook;
 pub mod progress;
 pub mod refusals;
+pub mod release;
 pub mod sidecar;
 pub mod table;
 pub mod text;

@@ -5,6 +5,8 @@ use minipod_proto::Kind;
 use minipod_proto::sleep::CannotWake;
 use minipod_proto::v1::Object;
 
+use super::release;
+
 /// The state of an update.
 #[derive(Debug, PartialEq, Eq)]
 pub enum UpdateProgress {
@@ -69,8 +71,12 @@ pub fn of(workload: &Object) -> UpdateProgress {
     };
     let [wanted, all, updated, available] = facts.pods;
     let to_update = wanted - facts.partition.min(wanted);
-    if facts.observed_generation < workload.meta().generation {
+    if workload.kind_of() == Some(Kind::Deployment) && release::awaits_changes(workload) {
+        UpdateProgress::Going("the release waits a moment for further changes".to_owned())
+    } else if facts.observed_generation < workload.meta().generation {
         UpdateProgress::Going("the controller has not seen the last change yet".to_owned())
+    } else if let Some(failure) = release::failure(workload) {
+        UpdateProgress::Stuck(format!("is not rolled out: {failure}"))
     } else if let Some(late) = facts.missed_deadline {
         UpdateProgress::Stuck(format!("is stuck: {}", late.message))
     } else if let Some(obstacle) = CannotWake::while_down(&workload.to_json()["status"]) {
@@ -84,6 +90,8 @@ pub fn of(workload: &Object) -> UpdateProgress {
         UpdateProgress::Going(format!("{} of {all} pods must still end", all - wanted))
     } else if available < wanted {
         UpdateProgress::Going(format!("{available} of {wanted} pods are available"))
+    } else if workload.kind_of() == Some(Kind::Deployment) && release::is_open(workload.meta()) {
+        UpdateProgress::Going("the controller still watches the new pods".to_owned())
     } else {
         UpdateProgress::Done
     }

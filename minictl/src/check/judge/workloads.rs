@@ -1,6 +1,7 @@
-//! Warns of workloads that cannot wake, and of releases of Sidecars that have failed or are held up. Like a pod that
-//! keeps failing, they break no invariant of the cluster.
+//! Warns of workloads that cannot wake, and of releases that have failed or are held up. Like a pod that keeps
+//! failing, they break no invariant of the cluster.
 
+use minipod_proto::releases::{ReleasePhase, ReleaseVerdict};
 use minipod_proto::sidecars::{self, Phase, Sidecar};
 use minipod_proto::sleep::CannotWake;
 use minipod_proto::templates::SLEEPING_KINDS;
@@ -8,12 +9,16 @@ use minipod_proto::v1::Object;
 
 use crate::check::facts::Facts;
 use crate::check::finding::Judgement;
+use crate::view::release;
 use crate::view::sidecar::{hold_up, in_namespace};
 
 pub(super) fn judge(facts: &Facts, out: &mut Judgement) {
     for kind in SLEEPING_KINDS.into_iter().chain(sidecars::KINDS) {
         for object in facts.objects_of(kind) {
-            let problem = if SLEEPING_KINDS.contains(&kind) { of_sleep(object) } else { of_release(object) };
+            let problem = match SLEEPING_KINDS.contains(&kind) {
+                true => of_sleep(object).or_else(|| of_guarded_release(object)),
+                false => of_release(object),
+            };
             let Some(problem) = problem else { continue };
             let (kind, meta) = (kind.name().to_ascii_lowercase(), object.meta());
             let argument = in_namespace(&format!("{kind}/{}", meta.name), &meta.namespace);
@@ -24,6 +29,15 @@ pub(super) fn judge(facts: &Facts, out: &mut Judgement) {
 
 fn of_sleep(workload: &Object) -> Option<String> {
     Some(format!("cannot wake: {}", CannotWake::while_down(&workload.to_json()["status"])?.message))
+}
+
+fn of_guarded_release(deployment: &Object) -> Option<String> {
+    let failure = release::failure(deployment)?;
+    let has_gone_back = ReleaseVerdict::of(deployment.meta())?.phase == ReleasePhase::RolledBack;
+    Some(format!(
+        "{}: {failure}",
+        if has_gone_back { "has other pods than its spec says" } else { "is not rolled out" }
+    ))
 }
 
 fn of_release(object: &Object) -> Option<String> {

@@ -4,8 +4,9 @@
 use minipod_api_types::{ControllerRevision, DecodedObject, ReplicaSet};
 use minipod_kube_schema::{elements, text};
 use minipod_proto::Kind;
+use minipod_proto::releases::{ReleasePhase, ReleaseVerdict};
 use minipod_proto::sidecars::Sidecar;
-use minipod_proto::v1::Object;
+use minipod_proto::v1::{Object, ObjectMeta};
 use serde_json::{Value as Json, json};
 
 use super::{KINDS, check_not_paused};
@@ -13,16 +14,20 @@ use crate::connection::Connection;
 use crate::console::{print, print_note};
 use crate::error::CliError;
 use crate::targets::{self, OneObjectArgs};
-use crate::view::{self, table::Table};
+use crate::view::{self, release, table::Table};
 use crate::{objects, waiting};
 
 /// The annotation in which users say why they have changed a template.
 const CAUSE: &str = "kubernetes.io/change-cause";
+const NONE: &str = "<none>";
 
+#[derive(Clone)]
 struct Revision {
     number: i64,
     template: Json,
     cause: Option<String>,
+    /// The metadata of the ReplicaSet or the ControllerRevision.
+    holder: ObjectMeta,
 }
 
 /// The revisions of a workload, oldest first.
@@ -38,7 +43,7 @@ async fn list(connection: &Connection, kind: Kind, workload: &Object) -> Result<
         };
         objects::remove_field(&mut template, &["$patch"]);
         objects::remove_field(&mut template, &["metadata", "labels", "pod-template-hash"]);
-        Some(Revision { number, template, cause: annotations.get(CAUSE).cloned() })
+        Some(Revision { number, template, cause: annotations.get(CAUSE).cloned(), holder: object.meta().clone() })
     };
     let mut all: Vec<Revision> =
         targets::owned(connection, workload, holder).await?.into_iter().filter_map(revision).collect();
@@ -51,13 +56,30 @@ pub async fn history(connection: &Connection, workload: &OneObjectArgs) -> Resul
     if let Some(sidecar) = objects::sidecar(&object)? {
         return print(&view::sidecar::history(&sidecar.status, minipod_clock::now().into()).render(true));
     }
-    let mut table = Table::new(&["REVISION", "IMAGES", "CHANGE-CAUSE"]);
-    for Revision { number, template, cause } in list(connection, kind, &object).await? {
+    let verdict = ReleaseVerdict::of(object.meta());
+    let headings = ["REVISION", "IMAGES", "CHANGE-CAUSE", "RELEASE", "CHANGED-SOURCES"];
+    let mut table = Table::new(&headings[..if verdict.is_some() { 5 } else { 3 }]);
+    let mut previous = ObjectMeta::default();
+    for Revision { number, template, cause, holder } in list(connection, kind, &object).await? {
         let images: Vec<&str> =
             elements(&template["spec"]["containers"]).iter().map(|container| text(&container["image"])).collect();
-        table.row([number.to_string(), images.join(","), cause.unwrap_or("<none>".to_owned())]);
+        let mut cells = vec![number.to_string(), images.join(","), cause.unwrap_or(NONE.to_owned())];
+        cells.extend(verdict.iter().flat_map(|verdict| release_cells(verdict, &previous, &holder)));
+        table.row(cells);
+        previous = holder;
     }
     print(&table.render(true))
+}
+
+/// The further columns of a guarded Deployment, whose revisions may differ only in ConfigMaps and Secrets.
+fn release_cells(verdict: &ReleaseVerdict, previous: &ObjectMeta, set: &ObjectMeta) -> [String; 2] {
+    let state = match &set.name {
+        name if *name == verdict.set => verdict.phase.reason(),
+        name if *name == verdict.stable => "LastGood",
+        _ => NONE,
+    };
+    let changed = Vec::from_iter(release::changed_sources(previous, set).iter().map(|(source, _)| source.to_string()));
+    [state.to_owned(), if changed.is_empty() { NONE.to_owned() } else { changed.join(",") }]
 }
 
 /// The revision of a workload to which `undo` goes back.
@@ -67,14 +89,35 @@ async fn workload_target(
     workload: &Object,
     wanted: Option<i64>,
 ) -> Result<Option<Revision>, CliError> {
-    let mut all = list(connection, kind, workload).await?.into_iter();
+    let all = list(connection, kind, workload).await?;
     check_not_paused(workload)?;
     let decoded = DecodedObject::from(workload.clone());
     let present = decoded.workload().map(|fields| fields.template);
-    Ok(match wanted {
-        Some(number) => all.find(|revision| revision.number == number),
-        None => all.rfind(|revision| Some(&revision.template) != present),
-    })
+    let verdict = ReleaseVerdict::of(workload.meta()).unwrap_or_default();
+    let of_set = |name: &str| all.iter().find(|revision| revision.holder.name == name);
+    let newest = of_set(&verdict.set);
+    // The revisions between the last good one and an unfinished one have failed too.
+    let last_good = of_set(&verdict.stable).filter(|_| verdict.stable != verdict.set);
+    let is_unfinished =
+        newest.is_some_and(|newest| Some(&newest.template) == present) && verdict.phase != ReleasePhase::Released;
+    let target = match wanted {
+        Some(number) => all.iter().find(|revision| revision.number == number),
+        None => last_good
+            .filter(|_| is_unfinished)
+            .or_else(|| all.iter().rfind(|revision| Some(&revision.template) != present)),
+    };
+    if let Some((target, newest)) = target.zip(newest) {
+        let changed = release::changed_sources(&target.holder, &newest.holder);
+        let places = release::earlier_contents(&changed);
+        if !changed.is_empty() && Some(&target.template) == present {
+            let what =
+                format!("revision {} has the present template, and undo changes no ConfigMap or Secret", target.number);
+            return Err(CliError::usage(what, format!("apply their earlier content: {places}")));
+        } else if !changed.is_empty() {
+            print_note!("undo changes no ConfigMap or Secret: {places}");
+        }
+    }
+    Ok(target.cloned())
 }
 
 /// The revision of a Sidecar to which `undo` goes back. The Sidecar may be paused: a `resume` before the `undo` would
@@ -82,7 +125,7 @@ async fn workload_target(
 fn sidecar_target(Sidecar { status, .. }: &Sidecar, wanted: Option<i64>) -> Option<Revision> {
     let found = wanted.map_or_else(|| view::sidecar::undo_target(status), |number| status.find(number))?;
     let cause = Some(found.change_cause.clone()).filter(|cause| !cause.is_empty());
-    Some(Revision { number: found.number, template: json!(found.template), cause })
+    Some(Revision { number: found.number, template: json!(found.template), cause, holder: ObjectMeta::default() })
 }
 
 pub async fn undo(connection: &Connection, workload: &OneObjectArgs, wanted: Option<i64>) -> Result<(), CliError> {

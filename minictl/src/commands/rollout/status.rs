@@ -9,10 +9,11 @@ use rustix::termios::tcgetwinsize;
 
 use super::KINDS;
 use crate::connection::Connection;
-use crate::console::{ERASE_LINE, print, print_note, print_progress};
+use crate::console::{ERASE_LINE, print, print_note, print_progress, print_stderr};
 use crate::error::CliError;
+use crate::releases::{self, OutdatedStatus};
 use crate::targets::OneObjectArgs;
-use crate::view::progress::{self, UpdateProgress};
+use crate::view::progress::UpdateProgress;
 use crate::view::{sidecar, text};
 use crate::{objects, waiting};
 
@@ -32,18 +33,23 @@ pub async fn run(
     let error = |why: &str, hint: &str| match is_sidecar {
         true => CliError::failed(format!("{name} {}", text::line(why)), hint),
         // For a workload the exit code is 2, as in earlier releases.
-        false => CliError::usage(format!("{name} {why}"), hint),
+        false => CliError::usage(format!("{name} {}", text::line(why)), hint),
     };
     let failed = |why: &str| error(why, &hint);
     let is_in_place = waits && is_sidecar && stdout().is_terminal();
     let mut line = StateLine { name: &name, is_in_place, last: String::new() };
+    let outdated = OutdatedStatus::find(connection, &object).await;
+    let mut stuck = None;
     let check = |now: Option<&Object>| {
         let Some(now) = now else {
             return Some(Err(error("was deleted", "see: minictl events")));
         };
-        match progress_of(now) {
+        match progress_of(now, &outdated) {
             Err(error) => Some(Err(error)),
-            Ok(UpdateProgress::Stuck(why)) => Some(Err(failed(&why))),
+            Ok(UpdateProgress::Stuck(why)) => {
+                stuck = Some(now.clone());
+                Some(Err(failed(&why)))
+            }
             Ok(UpdateProgress::Done) => Some(Ok(Some(now.clone()))),
             Ok(UpdateProgress::Going(state)) => {
                 line.show(state);
@@ -54,6 +60,11 @@ pub async fn run(
     let waited = waiting::until(connection, kind, (&meta.namespace, &meta.name), check);
     let ended = tokio::time::timeout_at(waiting::deadline(timeout), waited).await;
     let last = line.finish();
+    if let Some(stuck) = stuck {
+        for line in releases::last_lines(connection, &stuck).await {
+            print_stderr!("{line}");
+        }
+    }
     let ended = ended.map_err(|_| failed(&format!("is not rolled out after {} s: {last}", timeout.as_secs())))?;
     let Some(complete) = ended?? else { return Ok(()) };
     print(&format!("{name} successfully rolled out\n"))?;
@@ -63,8 +74,8 @@ pub async fn run(
     Ok(())
 }
 
-fn progress_of(object: &Object) -> Result<UpdateProgress, CliError> {
-    Ok(objects::sidecar(object)?.as_ref().map_or_else(|| progress::of(object), sidecar::progress))
+fn progress_of(object: &Object, outdated: &OutdatedStatus) -> Result<UpdateProgress, CliError> {
+    Ok(objects::sidecar(object)?.as_ref().map_or_else(|| outdated.progress(object), sidecar::progress))
 }
 
 /// Prints each new state. Ignores errors, because the wait must continue even if nobody reads.

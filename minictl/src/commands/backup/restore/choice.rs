@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 
 use minipod_api_types::dormant::TOKEN_SECRET;
+use minipod_api_types::release_sources::SourceName;
 use minipod_api_types::{Job, JobCondition, ReclaimPolicy, StatefulSet, template};
 use minipod_proto::claims::Directory;
 use minipod_proto::data_kinds::BackupPlan;
@@ -108,6 +109,8 @@ pub fn is_wanted(object: &Object) -> bool {
         return false;
     }
     match object.kind_of() {
+        // The copy belongs to a ReplicaSet, and would have no owner to go with.
+        _ if SourceName::of_copy(object).is_some() && !meta.owner_references.is_empty() => false,
         Some(Kind::Namespace | Kind::PersistentVolumeClaim) => false,
         Some(Kind::Event | Kind::Lease | Kind::VolumeMove | Kind::VolumeRestore) => false,
         Some(Kind::Endpoints | Kind::EndpointSlice) => {
@@ -226,6 +229,7 @@ mod tests {
             (Kind::Endpoints, "", "", true),
             (Kind::Endpoints, "labels: {endpoints.kubernetes.io/managed-by: endpoint-controller}", "", false),
             (Kind::Secret, "", "type: Opaque", true),
+            (Kind::Secret, "ownerReferences: [{kind: ReplicaSet}], annotations: {minipod.dev/copy-of: b}", "", false),
             (Kind::Secret, "", "type: kubernetes.io/service-account-token", false),
             (Kind::Job, "", "status: {conditions: [{type: Suspended, status: 'True'}]}", true),
             (Kind::Job, "", "status: {conditions: [{type: Complete, status: 'True'}]}", false),

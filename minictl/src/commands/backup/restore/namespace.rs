@@ -39,6 +39,7 @@ impl RestoreRun<'_> {
         let saved = objects::read(connection, &self.backup_name(from, &base.name), tally).await?;
         let mut created: Vec<Object> =
             saved.iter().filter(|object| choice::is_wanted(object)).filter_map(releases::proven).collect();
+        releases::take_last_good(&mut created, &saved);
         if target == from {
             objects::ensure_namespace(connection, objects::namespace_of(&saved, from)).await?;
         } else {

@@ -1,12 +1,18 @@
-//! A new Sidecar gives its first revision to all pods at once, with no way back. So a restore takes a proven one.
+//! The first revision of a new Sidecar or Deployment has no way back. So a restore takes a proven one.
 
+use minipod_api_types::{Deployment, KindContent, ReplicaSet};
 use minipod_proto::Kind;
 use minipod_proto::data_kinds::new_object;
+use minipod_proto::releases::{ReleasePhase, ReleaseVerdict};
 use minipod_proto::sidecars::{Phase, Sidecar, Spec};
-use minipod_proto::v1::Object;
+use minipod_proto::v1::{Object, object};
 
 use crate::console::{print_note, print_warning};
 use crate::objects;
+use crate::view::release;
+
+/// The label that the controller adds to the template of a ReplicaSet.
+const HASH: &str = "pod-template-hash";
 
 /// The object that a restore creates. It differs only for a Sidecar whose last release had failed or not ended.
 pub fn proven(saved: &Object) -> Option<Object> {
@@ -25,5 +31,43 @@ pub fn proven(saved: &Object) -> Option<Object> {
             None
         }
         None => Some(saved.clone()),
+    }
+}
+
+/// Gives each Deployment whose release had gone back the template that its pods had, and its ConfigMaps the content that
+/// these pods had. `saved` has all objects of the backup.
+pub fn take_last_good(created: &mut [Object], saved: &[Object]) {
+    let find = |kind: Kind, name: &str| {
+        saved.iter().find(|object| object.kind_of() == Some(kind) && object.meta().name == name)
+    };
+    let mut copies = Vec::new();
+    for object in created.iter_mut().filter(|object| object.kind_of() == Some(Kind::Deployment)) {
+        let Some(ReleaseVerdict { phase, set, stable, .. }) = ReleaseVerdict::of(object.meta()) else { continue };
+        let Some((good, failed)) = find(Kind::ReplicaSet, &stable).zip(find(Kind::ReplicaSet, &set)) else { continue };
+        if !matches!(phase, ReleasePhase::GoingBack | ReleasePhase::RolledBack) {
+            continue;
+        }
+        print_note!("the release of {} had gone back; a restore takes its last good revision", objects::name(object));
+        let mut deployment = Deployment::of(object);
+        deployment.spec.template = ReplicaSet::of(good).spec.template;
+        if !deployment.spec.selector().match_labels.contains_key(HASH) {
+            objects::remove_field(&mut deployment.spec.template, &["metadata", "labels", HASH]);
+        }
+        *object = deployment.to_document(object.meta().clone()).into();
+        copies.extend(release::changed_sources(good.meta(), failed.meta()));
+    }
+    for (source, copy) in copies {
+        let is_source =
+            |object: &&mut Object| object.kind_of() == Some(source.kind) && object.meta().name == source.name;
+        let original = created.iter_mut().find(is_source).and_then(|original| original.kind.as_mut());
+        match original.zip(find(source.kind, &copy).and_then(|copy| copy.kind.as_ref())) {
+            Some((object::Kind::ConfigMap(map), object::Kind::ConfigMap(kept))) => {
+                map.data.clone_from(&kept.data);
+                map.binary_data.clone_from(&kept.binary_data);
+                print_note!("{source} gets the content of that revision");
+            }
+            // The old password may be revoked, and other workloads may need the new one.
+            _ => print_warning!("{source} has the content of the failed release, which may fail again"),
+        }
     }
 }

@@ -1,0 +1,72 @@
+//! The part of `why` for a guarded Deployment: the last lines of a failed pod, and the pods with other ConfigMaps and
+//! Secrets than the user expects.
+
+use minipod_api_types::release_sources::{ABSENT, SourceName, SourceTable};
+use minipod_proto::references::{Reference, references};
+use minipod_proto::releases::{ReleaseVerdict, is_guarded};
+use minipod_proto::v1::{Object, Pod, Secret};
+use minipod_proto::{Kind, Resource};
+
+use crate::connection::Connection;
+use crate::view::{release, sidecar::in_namespace};
+use crate::{objects, releases, targets};
+
+/// Adds lines to the explanation of a workload, before its last hint. `pods` are those that it selects.
+pub async fn add_to(lines: &mut Vec<String>, connection: &Connection, deployment: &Object, pods: &[Pod]) {
+    if deployment.kind_of() != Some(Kind::Deployment) || !is_guarded(deployment.meta()) {
+        return;
+    }
+    let mut more = releases::last_lines(connection, deployment).await;
+    let sets = targets::owned(connection, deployment, Kind::ReplicaSet).await.unwrap_or_default();
+    let verdict = ReleaseVerdict::of(deployment.meta()).unwrap_or_default();
+    let [newest, stable] = [&verdict.set, &verdict.stable].map(|name| sets.iter().find(|set| set.meta().name == *name));
+    if let Some((stable, newest)) = stable.zip(newest).filter(|_| verdict.phase.has_failed()) {
+        let changed = release::changed_sources(stable.meta(), newest.meta());
+        more.extend((!changed.is_empty()).then(|| release::earlier_contents(&changed)));
+    }
+    for set in &sets {
+        let is_own = |pod: &&Pod| pod.meta().controller().is_some_and(|owner| owner.uid == set.meta().uid);
+        let own: Vec<&Pod> = pods.iter().filter(is_own).filter(|pod| !pod.is_terminal()).collect();
+        for (source, suffix) in SourceTable::copies_of(set.meta()).0 {
+            let copy = source.copy_name(&suffix);
+            let users = count_users(&own, source.kind, &copy);
+            if source.kind == Kind::Secret && suffix != ABSENT && users > 0 {
+                let by_records = newest.is_some_and(|newest| {
+                    release::changed_sources(set.meta(), newest.meta()).iter().any(|(changed, _)| *changed == source)
+                });
+                if is_old(connection, &set.meta().namespace, &source, &copy).await.unwrap_or(by_records) {
+                    more.push(format!("{users} of its pods still use an old content of {source}"));
+                }
+            }
+            let followers = count_users(&own, source.kind, &source.name);
+            if followers > 0 {
+                let argument = in_namespace(&objects::name(deployment), &deployment.meta().namespace);
+                more.push(format!(
+                    "{followers} of its pods have no copy of {source}, so its changes reach them at once. This gives \
+                     them one: minictl rollout restart {argument}"
+                ));
+            }
+        }
+    }
+    let place = lines.iter().position(|line| line.starts_with("more: ")).unwrap_or(lines.len());
+    lines.splice(place..place, more.iter().map(|line| format!("  {line}")));
+}
+
+fn count_users(pods: &[&Pod], kind: Kind, name: &str) -> usize {
+    let reference = if kind == Kind::Secret { Reference::Secret } else { Reference::ConfigMap }(name.to_owned());
+    let names_it = |pod: &Pod| {
+        let mut pod = pod.clone();
+        pod.spec_mut().image_pull_secrets.clear();
+        references(&pod).contains(&reference)
+    };
+    pods.iter().filter(|pod| names_it(pod)).count()
+}
+
+/// Whether a Secret differs from its copy, or one of them is gone. `None` if the user may not read them.
+async fn is_old(connection: &Connection, namespace: &str, source: &SourceName, copy: &str) -> Option<bool> {
+    let present = connection.client.get::<Secret>(namespace, &source.name).await;
+    match (present, connection.client.get::<Secret>(namespace, copy).await) {
+        (Ok(present), Ok(kept)) => Some(present.data != kept.data),
+        (Err(error), _) | (_, Err(error)) => error.is_not_found().then_some(true),
+    }
+}

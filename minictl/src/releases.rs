@@ -1,0 +1,106 @@
+//! Follows the release of a Deployment, and reads what explains its failure.
+
+use minipod_api_types::release_sources::SourceTable;
+use minipod_proto::Kind;
+use minipod_proto::releases::ReleaseVerdict;
+use minipod_proto::v1::Object;
+
+use crate::connection::Connection;
+use crate::error::CliError;
+use crate::view::progress::{self, UpdateProgress};
+use crate::view::{release, text};
+use crate::waiting;
+
+/// How a release has ended.
+pub enum ReleaseEnd {
+    /// All pods have the present revision, and are available.
+    Done,
+    /// `why` is the end of a sentence about the Deployment. `last_lines` are the result of [`last_lines`].
+    Failed { why: String, last_lines: Vec<String> },
+    /// The Deployment does not exist.
+    Deleted,
+}
+
+/// A change of a ConfigMap or a Secret raises no generation. This tells a status from before such a change.
+pub struct OutdatedStatus(Option<SourceTable>);
+
+impl OutdatedStatus {
+    /// Compares the sources in a workload's status with the stored ones. It skips those that the user may not read.
+    pub async fn find(connection: &Connection, workload: &Object) -> OutdatedStatus {
+        if workload.kind_of() != Some(Kind::Deployment) {
+            return OutdatedStatus(None);
+        }
+        let seen = release::seen_sources(workload);
+        for (source, version) in &seen.0 {
+            let is_seen =
+                match connection.client.get_object(source.kind, &workload.meta().namespace, &source.name).await {
+                    Ok(stored) => release::has_seen(workload, &stored),
+                    Err(error) => !error.is_not_found() || version.is_empty(),
+                };
+            if !is_seen {
+                return OutdatedStatus(Some(seen));
+            }
+        }
+        OutdatedStatus(None)
+    }
+
+    /// As [`progress::of`], for a later state of the same workload.
+    pub fn progress(&self, workload: &Object) -> UpdateProgress {
+        if self.0.as_ref().is_some_and(|outdated| *outdated == release::seen_sources(workload)) {
+            return UpdateProgress::Going("the controller has not seen the last change yet".to_owned());
+        }
+        progress::of(workload)
+    }
+}
+
+/// Watches a Deployment until the release of its present template, ConfigMaps and Secrets has a verdict. `show` gets
+/// each new state, such as `1 of 3 pods are available`.
+pub async fn follow(
+    connection: &Connection,
+    (namespace, name): (&str, &str),
+    mut show: impl FnMut(&str),
+) -> Result<ReleaseEnd, CliError> {
+    let outdated = match connection.client.get_object(Kind::Deployment, namespace, name).await {
+        Err(error) if error.is_not_found() => return Ok(ReleaseEnd::Deleted),
+        found => OutdatedStatus::find(connection, &found?).await,
+    };
+    let mut shown = String::new();
+    let ended = waiting::until(connection, Kind::Deployment, (namespace, name), |deployment| {
+        let Some(deployment) = deployment else { return Some(Ok(ReleaseEnd::Deleted)) };
+        match outdated.progress(deployment) {
+            UpdateProgress::Done => return Some(Ok(ReleaseEnd::Done)),
+            UpdateProgress::Stuck(why) => return Some(Err((why, deployment.clone()))),
+            UpdateProgress::Going(state) if state == shown => {}
+            UpdateProgress::Going(state) => {
+                show(&text::line(&state));
+                shown = state;
+            }
+        }
+        None
+    });
+    Ok(match ended.await? {
+        Ok(end) => end,
+        Err((why, deployment)) => {
+            let last_lines = last_lines(connection, &deployment).await;
+            ReleaseEnd::Failed { why: text::line(&why).into_owned(), last_lines }
+        }
+    })
+}
+
+/// A heading and the last lines of the pod that has made a release fail, safe for a terminal. Empty if there are none,
+/// or if the user may not read them.
+pub async fn last_lines(connection: &Connection, deployment: &Object) -> Vec<String> {
+    let verdict = ReleaseVerdict::of(deployment.meta()).filter(|verdict| verdict.phase.has_failed());
+    let Some(pod) = verdict.and_then(|verdict| verdict.failed_pod) else { return Vec::new() };
+    let mut output = Vec::new();
+    if let Ok(mut logs) = connection.client.logs(pod.last_lines_request(&deployment.meta().namespace)).await {
+        while let Ok(Some(data)) = logs.next().await {
+            output.extend_from_slice(&data);
+        }
+    }
+    let output = String::from_utf8_lossy(&output);
+    let heading = format!("the last lines of container {} in pod {}:", pod.container, pod.name);
+    let lines = output.lines().map(|line| format!("  | {line}"));
+    let all = (!output.trim().is_empty()).then_some(heading).into_iter().chain(lines);
+    all.map(|line| text::line(&line).into_owned()).collect()
+}

@@ -1,0 +1,64 @@
+//! Describes the release of a guarded Deployment.
+
+use minipod_api_types::release_sources::{self, SourceName, SourceTable};
+use minipod_api_types::{Deployment, DeploymentCondition};
+use minipod_proto::releases::{self, ReleasePhase, ReleaseVerdict};
+use minipod_proto::v1::{Object, ObjectMeta};
+
+fn condition(deployment: &Object, kind: &str) -> Option<DeploymentCondition> {
+    Deployment::of(deployment).status.conditions.into_iter().find(|condition| condition.r#type == kind)
+}
+
+/// The resourceVersions of the ConfigMaps and Secrets that the controller has seen. A missing one has an empty text.
+pub fn seen_sources(deployment: &Object) -> SourceTable {
+    let settled = condition(deployment, release_sources::CONDITION);
+    settled.map(|settled| SourceTable::parse(&settled.message)).unwrap_or_default()
+}
+
+/// Whether the controller of a Deployment has seen this state of a ConfigMap or a Secret, or a later one. It is true
+/// for an object that is no part of the Deployment's revisions.
+pub fn has_seen(deployment: &Object, source: &Object) -> bool {
+    let Some(kind) = source.kind_of() else { return true };
+    let name = SourceName { kind, name: source.meta().name.clone() };
+    let number = |version: &String| version.parse::<i64>().ok();
+    seen_sources(deployment).0.get(&name).is_none_or(|seen| number(seen) >= number(&source.meta().resource_version))
+}
+
+/// Whether the controller waits for further changes. The rest of the status is then about the earlier release.
+pub fn awaits_changes(deployment: &Object) -> bool {
+    condition(deployment, release_sources::CONDITION).is_some_and(|settled| settled.status == "False")
+}
+
+/// Why the release has failed, where the pods are now, and what to do. `None` unless it has failed.
+pub fn failure(deployment: &Object) -> Option<String> {
+    let verdict = ReleaseVerdict::of(deployment.meta()).filter(|verdict| verdict.phase.has_failed())?;
+    Some(condition(deployment, releases::CONDITION).map_or(verdict.cause, |released| released.message))
+}
+
+/// Whether a guarded Deployment has no verdict on its present revision yet.
+pub fn is_open(deployment: &ObjectMeta) -> bool {
+    releases::is_guarded(deployment)
+        && ReleaseVerdict::of(deployment).is_none_or(|verdict| verdict.phase == ReleasePhase::Watching)
+}
+
+/// The sources that two ReplicaSets have with different contents, each with the name of the copy in `old`.
+pub fn changed_sources(old: &ObjectMeta, new: &ObjectMeta) -> Vec<(SourceName, String)> {
+    let later = SourceTable::copies_of(new).0;
+    let mut changed = Vec::new();
+    for (source, suffix) in SourceTable::copies_of(old).0 {
+        if later.get(&source).is_some_and(|other| *other != suffix) {
+            let copy = source.copy_name(&suffix);
+            changed.push((source, copy));
+        }
+    }
+    changed
+}
+
+/// Says where the earlier contents of these [`changed_sources`] are.
+pub fn earlier_contents(changed: &[(SourceName, String)]) -> String {
+    let place = |(source, copy): &(SourceName, String)| match copy.ends_with(release_sources::ABSENT) {
+        true => format!("{source} did not exist"),
+        false => format!("the earlier content of {source} is in {}/{copy}", source.kind.name()),
+    };
+    changed.iter().map(place).collect::<Vec<_>>().join("; ")
+}
