@@ -127,3 +127,4 @@ VolumeRestore: {object: {spec: {destination: a, backup: b, claims: [{name: a}]}}
 BackupDestination: {object: {spec: {directory: {node: a, path: /a}}}, change: {spec: {directory: {path: /b}}}}
 BackupPlan: &plan {object: {spec: {destination: a, schedule: 0 0 29 2 *}}, change: {spec: {keep: 3}}}
 ClusterBackupPlan: *plan
+ClusterImage: {name: a-ca978112ca, object: {spec: {image: a}}}

@@ -8,14 +8,14 @@ use minipod_proto::{
     Kind, Resource, defaults,
     selector::FieldSelector,
     v1::{
-        AcceptNodeRequest, AccessLogRequest, AgentMessage, BackupName, BindBatchRequest, CopyFrame,
+        AcceptNodeRequest, AccessLogRequest, AgentMessage, BackupName, BindBatchRequest, BlobLossReport, CopyFrame,
         CreateJoinTokenRequest, CreateManyRequest, CreateRequest, CreateTokenRequest, DeleteRequest,
         DescribeVolumeRequest, DiscardCopiesRequest, EvictRequest, ExecFrame, ExpansionReport, ExplainRequest,
         ExplainRouteRequest, FitRequest, GetRequest, ListRequest, LogsRequest, MeasureClaimsRequest,
         NamedImagesRequest, NodeVolumesReport, Object, PatchRequest, PodTokenRequest, PodUseRequest, PortFrame,
-        PreemptRequest, RegisterRequest, ReportUnschedulableRequest, ResizeRequest, ReviewPageRequest, TimelineRequest,
-        UpdateRequest, UsageRequest, VerifyBackupsRequest, WakeWorkloadRequest, WatchRequest, agent_message,
-        copy_frame, exec_frame, port_frame,
+        PreemptRequest, ReadBlobRequest, RegisterRequest, ReportUnschedulableRequest, ResizeRequest, ReviewPageRequest,
+        TimelineRequest, UpdateRequest, UsageRequest, VerifyBackupsRequest, WakeWorkloadRequest, WatchRequest,
+        agent_message, copy_frame, exec_frame, port_frame,
     },
 };
 use minipod_routing::gateway_api;
@@ -83,7 +83,8 @@ pub const METRICS: &str = "metrics.k8s.io";
 /// Whether the call at this path can last as long as its caller likes.
 #[must_use]
 pub fn is_long(path: &str) -> bool {
-    const CALLS: [&str; 14] = [
+    const CALLS: [&str; 15] = [
+        "Read",
         "ReadBackup",
         "Watch",
         "Logs",
@@ -264,6 +265,8 @@ pub fn needs(path: &str) -> Option<Needs> {
             "BackupCare/Prune" => Rights(|bytes| Ok(of_repository("delete", BackupName::decode(bytes)?))),
 
             "NodeImages/Named" => Node(|bytes| Ok(NamedImagesRequest::decode(bytes)?.node)),
+            "ImageBlobs/Read" => Node(|bytes| Ok(ReadBlobRequest::decode(bytes)?.node)),
+            "ImageBlobs/ReportLoss" => Node(|bytes| Ok(BlobLossReport::decode(bytes)?.node)),
             "NodeVolumes/Describe" => Node(|bytes| Ok(DescribeVolumeRequest::decode(bytes)?.node)),
             "NodeVolumes/Report" => Node(|bytes| Ok(NodeVolumesReport::decode(bytes)?.node)),
             "NodeVolumes/ReportExpansion" => Node(|bytes| Ok(ExpansionReport::decode(bytes)?.node)),
@@ -272,7 +275,7 @@ pub fn needs(path: &str) -> Option<Needs> {
                 let AcceptNodeRequest { node } = AcceptNodeRequest::decode(bytes)?;
                 Ok(vec![Right { subresource: "accept", name: node, ..own("update", "nodes") }])
             }),
-            "Images/Load" | "Images/Pull" => Rights(|_| Ok(vec![own("create", "images")])),
+            "ClusterImages/Load" | "Images/Load" | "Images/Pull" => Rights(|_| Ok(vec![own("create", "images")])),
             "Images/List" => Rights(|_| Ok(vec![own("list", "images")])),
             "Images/Save" => Rights(|_| Ok(vec![own("get", "images")])),
             "Images/Prune" | "Images/Remove" => Rights(|_| Ok(vec![own("delete", "images")])),

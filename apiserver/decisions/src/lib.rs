@@ -12,6 +12,7 @@
 //! | [`release_judge`] | whether a new version works, and how many pods may get it at a time |
 //! | [`sleep`] | the effects of a workload's sleep, and which connection wakes it |
 //! | [`users`] | who uses a claim or an image, also while a workload is stopped |
+//! | [`cluster_images`] | which nodes keep a loaded image, and which versions it has |
 //! | [`volumes`] | which PersistentVolumes a claim has or may get |
 //! | [`policies`] | the NetworkPolicies in the form that nodes need |
 //! | [`timetable`] | the times of a schedule |
@@ -20,6 +21,7 @@
 #![forbid(unsafe_code)]
 
 pub mod autoscaler;
+pub mod cluster_images;
 mod conditions;
 mod context;
 pub mod exposure;

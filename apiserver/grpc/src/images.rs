@@ -5,6 +5,7 @@ use std::{sync::Arc, time::Duration};
 
 use bytes::Bytes;
 use futures_util::future::join_all;
+use minipod_apiserver_images::ImageKeepers;
 use minipod_apiserver_storage::{error::ApiError, keys};
 use minipod_apiserver_tunnels::streams::{READY, pump_data};
 use minipod_apiserver_tunnels::{Tunnel, Tunnels, frame};
@@ -59,6 +60,10 @@ impl ImagesApi {
             return Err(ApiError::Precondition("there is no ready node".into()));
         }
         Ok(ready)
+    }
+
+    fn keepers(&self) -> ImageKeepers {
+        ImageKeepers { registry: Arc::clone(&self.registry), tunnels: Arc::clone(&self.tunnels) }
     }
 
     /// Begins to save an image from a node, and waits for the first bytes. Until they arrive, the caller can still try
@@ -171,8 +176,14 @@ impl ImagesApi {
             return Err(ApiError::Invalid("images: empty; say which to remove".into()).into());
         }
         let nodes = self.ready_nodes(&request.nodes)?;
-        let node_request = RequestKind::ImageRemove(ImageRemoveRequest { nodes: Vec::new(), images: request.images });
-        Ok(Response::new(self.ask_all(nodes, &node_request, UNPACK_TIMEOUT).await))
+        let images = request.images.clone();
+        let node_request = RequestKind::ImageRemove(ImageRemoveRequest { nodes: Vec::new(), images });
+        let mut summary = self.ask_all(nodes, &node_request, UNPACK_TIMEOUT).await;
+        // A node refuses while one of its pods uses the image. That pod's successor needs the cluster's copy.
+        if request.nodes.is_empty() && summary.nodes.iter().all(|node| node.error.is_empty()) {
+            self.keepers().remove(&request.images, &mut summary).await?;
+        }
+        Ok(Response::new(summary))
     }
 
     async fn save(&self, request: Request<ImageSaveRequest>) -> Result<Response<SaveStream>, Status> {
@@ -193,8 +204,18 @@ impl ImagesApi {
         } else {
             Status::not_found(format!("no ready node has all of these images: {}", several.join(", ")))
         };
+        let references = if several.is_empty() { vec![image.clone()] } else { several.clone() };
         let node_request = RequestKind::ImageSave(ImageSaveRequest { nodes: Vec::new(), image, images: several });
-        for node in self.ready_nodes(&request.nodes)? {
+        let nodes = self.ready_nodes(&request.nodes)?;
+        // The last attempt is with a node that has just unpacked the images of the cluster.
+        for node in nodes.iter().cloned().map(Some).chain([None]) {
+            let node = match node {
+                Some(node) => node,
+                None => match self.keepers().provide_on_one(&nodes, &references).await? {
+                    Some(node) => node,
+                    None => break,
+                },
+            };
             match self.begin_save(&node, node_request.clone()).await {
                 Ok((tunnel, first)) => {
                     let (out, receiver) = mpsc::channel(READY);

@@ -1,6 +1,7 @@
 //! The gRPC services of api.proto. They check requests and pass them to the parts of the server that carry them out.
 #![forbid(unsafe_code)]
 
+pub mod cluster_images;
 pub mod cluster_keys;
 mod daemon_logins;
 mod decode;

@@ -19,6 +19,7 @@
 //! | [`gateway`] | the table of the gateway, and the messages that send it to the agents |
 //! | [`holders`] | finds the holder of each moving address |
 //! | [`moving_addresses`] | sends the addresses for which the nodes elect a holder |
+//! | `image_table` | sends the images that belong to the cluster |
 //! | `wakes` | wakes the stopped workloads for which a node holds connections |
 //! | [`lease`] | grants leases: promises not to move the pods of a node for some time |
 //! | [`outage`] | records events about silent nodes |
@@ -37,6 +38,7 @@ pub mod copies;
 mod extended_resources;
 pub mod gateway;
 pub mod holders;
+mod image_table;
 pub mod labels;
 mod lease;
 pub mod moving_addresses;

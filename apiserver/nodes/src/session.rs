@@ -3,7 +3,7 @@
 //! One task runs these loops. When one of them ends, the session ends:
 //! - `read` receives the agent's messages. It echoes heartbeats at once, even while the store is slow.
 //! - `store` writes the agent's reports into the store.
-//! - `send` sends pods (from the cache's watch), their NetworkPolicies, and acknowledgements.
+//! - `send` sends pods (from the cache's watch), their NetworkPolicies, the cluster's images, and acknowledgements.
 //! - `send_tables` sends changes of routes, Services, the table of the gateway and the addresses of API servers.
 //! - `renewals` renews the lease that lets the node run movable pods, see [`super::lease`].
 //! - `grant` grants resizes of pods that wait for free resources.
@@ -51,6 +51,7 @@ use tonic::Status;
 use crate::{
     RouteTable, RouteTables,
     gateway::{AgentGateway, GatewayTables},
+    image_table::AgentImages,
     lease::Renewals,
     moving_addresses::{self, AddressLists},
     network::{AgentRules, RuleTables},
@@ -372,6 +373,12 @@ impl Session<'_> {
             }
             self.send_all([first]).await?;
         }
+        // A pod must not look for a loaded image in a registry.
+        let mut images = match AgentImages::new(cache, self.node) {
+            Ok(images) => images,
+            Err(error) => return Some(error.into()),
+        };
+        self.send_all(images.as_mut().map(AgentImages::unsent).unwrap_or_default()).await?;
         let mut sources = Sources::new(Arc::clone(&self.shared.registry.cache));
         match self.messages_of(pods.next().await, &mut sources, true) {
             Ok(snapshot) => self.send_all(snapshot).await?,
@@ -380,18 +387,19 @@ impl Session<'_> {
         self.has_sent_snapshot.store(true, Relaxed);
         // As in `run`, only the loop that was woken is polled. So a change of a pod does not poll the tables.
         let mut loops: FuturesUnordered<BoxFuture<'_, Option<Status>>> = FuturesUnordered::new();
-        loops.push(Box::pin(self.send_changes(slot, pods, sources, policies)));
+        loops.push(Box::pin(self.send_changes(slot, pods, sources, policies, images)));
         loops.push(Box::pin(self.send_tables((route_tables, routes), rules, gateway)));
         loops.next().await.flatten()
     }
 
-    /// Sends the changes of the pods, of their sources and of the policies, and the messages of other tasks.
+    /// Sends the changes of the pods, of their sources, policies and images, and the messages of other tasks.
     async fn send_changes(
         &self,
         slot: &mut SessionSlot,
         mut pods: Subscription,
         mut sources: Sources,
         mut policies: Option<AgentPolicies>,
+        mut images: Option<AgentImages>,
     ) -> Option<Status> {
         loop {
             // All arms are cancel safe.
@@ -402,7 +410,11 @@ impl Session<'_> {
                         let first = policies.before_pods().await;
                         self.send_all(first.into_iter().map(EncodedMessage::NetworkRules)).await?;
                     }
+                    self.send_all(images.as_mut().map(AgentImages::unsent).unwrap_or_default()).await?;
                     self.messages_of(next, &mut sources, false)
+                }
+                Some(changed) = OptionFuture::from(images.as_mut().map(AgentImages::next)) => {
+                    changed.map_err(ApiError::from)
                 }
                 changed = sources.changed() => changed.map_err(ApiError::from),
                 Some(message) = slot.control.recv() => Ok(vec![EncodedMessage::Plain(message)]),

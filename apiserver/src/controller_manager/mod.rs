@@ -25,7 +25,7 @@ use std::{
     time::{Duration, Instant},
 };
 
-use leader::Leader;
+pub(crate) use leader::Leader;
 use minipod_api_types::ClusterView;
 use minipod_apiserver_cache::{Cache, entry::CachedObject};
 use minipod_apiserver_claim_data::runner::Lead;

@@ -6,6 +6,7 @@ use minipod_apiserver_auth::{door::Connection, guard::GuardLayer};
 use minipod_apiserver_claim_data::service::ClaimDataApi;
 use minipod_apiserver_grpc::{
     REQUEST_LIMIT_BYTES,
+    cluster_images::ClusterImagesApi,
     cluster_keys::ClusterKeysApi,
     encoded,
     encryption::EncryptionApi,
@@ -35,10 +36,11 @@ use minipod_proto::{
     FILE_DESCRIPTOR_SET,
     v1::{
         backup_care_server::BackupCareServer, claim_data_server::ClaimDataServer,
-        cluster_keys_server::ClusterKeysServer, encryption_server::EncryptionServer,
-        explaining_server::ExplainingServer, gateway_server::GatewayServer, identities_server::IdentitiesServer,
-        images_server::ImagesServer, inspections_server::InspectionsServer, key_peers_server::KeyPeersServer,
-        node_access_server::NodeAccessServer, node_images_server::NodeImagesServer, node_pages_server::NodePagesServer,
+        cluster_images_server::ClusterImagesServer, cluster_keys_server::ClusterKeysServer,
+        encryption_server::EncryptionServer, explaining_server::ExplainingServer, gateway_server::GatewayServer,
+        identities_server::IdentitiesServer, image_blobs_server::ImageBlobsServer, images_server::ImagesServer,
+        inspections_server::InspectionsServer, key_peers_server::KeyPeersServer, node_access_server::NodeAccessServer,
+        node_images_server::NodeImagesServer, node_pages_server::NodePagesServer,
         node_volumes_server::NodeVolumesServer, pod_access_server::PodAccessServer, relays_server::RelaysServer,
         scheduling_server::SchedulingServer, store_admin_server::StoreAdminServer, stores_server::StoresServer,
         timelines_server::TimelinesServer, usage_server::UsageServer, versions_server::VersionsServer,
@@ -131,6 +133,9 @@ pub fn services(
     services.add_service(ExplainingServer::new(explaining).max_decoding_message_size(EXPLANATION_LIMIT_BYTES));
     services.add_service(PodAccessServer::new(pod_access).max_decoding_message_size(REQUEST_LIMIT_BYTES));
     services.add_service(ImagesServer::new(images).max_decoding_message_size(REQUEST_LIMIT_BYTES));
+    let cluster_images = ClusterImagesApi { keepers: parts.image_keepers(), chain: chain() };
+    services.add_service(ClusterImagesServer::new(cluster_images.clone()));
+    services.add_service(ImageBlobsServer::new(cluster_images));
     services.add_service(NodeImagesServer::new(NodeImagesApi(registry())));
     services.add_service(TimelinesServer::new(TimelinesApi { registry: registry(), tunnels: tunnels() }));
     services.add_service(UsageServer::new(UsageApi { registry: registry(), tunnels: tunnels() }));

@@ -48,6 +48,7 @@ use minipod_apiserver_binding::Binder;
 use minipod_apiserver_cache::{Cache, feed};
 use minipod_apiserver_claim_data as claim_data;
 use minipod_apiserver_grpc::usage::UsageApi;
+use minipod_apiserver_images::{ImageKeepers, ImageUpkeep};
 use minipod_apiserver_ingress::table::GatewayTable;
 use minipod_apiserver_members::{Members, cluster_keys::Keeper};
 use minipod_apiserver_nodes::session::Shared;
@@ -91,6 +92,7 @@ use crate::{
         claims::ClaimRemovalController,
         contact::ContactTask,
         credentials::CredentialController,
+        images::ImageController,
         moving_addresses::AddressController,
         namespaces::NamespaceController,
         roles::RoleController,
@@ -281,6 +283,9 @@ impl Parts {
             tasks::site_certificates::run(chain, self.pki.clone(), self.gateway.subscribe(), leader),
             shutdown,
         );
+        let upkeep = ImageUpkeep::new(self.image_keepers(), self.chain.recorder.clone(), config.node_grace);
+        let (cache, leader) = (Arc::clone(&self.registry.cache), Arc::clone(&controllers.leader));
+        self.start_controller(ImageController { upkeep, cache, leader }, shutdown);
         let (chain, started) = (Arc::clone(&self.chain), self.registry.now());
         let setup = SetupController { chain, started, is_done: Arc::default() };
         tokio::spawn(controllers.run(Arc::clone(&setup.is_done), shutdown.clone()));
@@ -316,6 +321,10 @@ impl Parts {
             let sessions = Arc::clone(&self.sessions);
             self.start_controller(ApiEndpointController { chain: chain(), sessions }, shutdown);
         }
+    }
+
+    fn image_keepers(&self) -> ImageKeepers {
+        ImageKeepers { registry: Arc::clone(&self.registry), tunnels: Arc::clone(&self.tunnels) }
     }
 
     fn start_controller<C: Controller>(&self, controller: C, shutdown: &Shutdown) {

@@ -15,6 +15,7 @@
 //! | [`taints`] | deletes the pods that do not tolerate a `NoExecute` taint of their node |
 //! | [`moving_addresses`] | assigns pool addresses to LoadBalancers, and lists the moving addresses for the nodes |
 //! | [`service_ranges`] | writes the status of further ServiceCIDRs, and removes deleted ones |
+//! | [`images`] | keeps two copies of each loaded image; only the leader runs it |
 //! | [`roles`] | writes the default roles, and follows the changes of all roles |
 //! | [`api_endpoints`] | lists the API servers as the endpoints of the Service `kubernetes`, and labels their nodes |
 //!
@@ -55,6 +56,7 @@ pub mod credentials;
 pub mod events;
 pub mod gateway;
 pub mod health;
+pub mod images;
 pub mod logins;
 pub mod lost;
 pub mod memory;

@@ -88,6 +88,8 @@ fn message(call: &str, kind: &str, place: &str) -> Vec<u8> {
         "Explaining/Fit" => with!(FitRequest { pods: vec![with!(Pod { metadata })] }).encode_to_vec(),
         "Identities/CreateToken" => with!(CreateTokenRequest { namespace }).encode_to_vec(),
         "NodeImages/Named" => with!(NamedImagesRequest { node }).encode_to_vec(),
+        "ImageBlobs/Read" => with!(ReadBlobRequest { node }).encode_to_vec(),
+        "ImageBlobs/ReportLoss" => with!(BlobLossReport { node }).encode_to_vec(),
         "NodeVolumes/Describe" => with!(DescribeVolumeRequest { node }).encode_to_vec(),
         "NodeVolumes/Report" => with!(NodeVolumesReport { node }).encode_to_vec(),
         "NodeVolumes/ReportExpansion" => with!(ExpansionReport { node }).encode_to_vec(),

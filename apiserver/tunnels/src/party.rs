@@ -24,6 +24,11 @@ impl Party {
         Party(format!("the claims of namespace {namespace:?}"))
     }
 
+    /// The nodes that read the blobs of loaded images from a keeper.
+    pub fn blobs() -> Party {
+        Party("the nodes that fetch images".to_owned())
+    }
+
     /// The calls of the API server to the webhooks behind one Service.
     pub fn webhook(namespace: &str, service: &str) -> Party {
         Party(format!("the webhooks of service {:?}", format!("{namespace}/{service}")))
@@ -47,6 +52,7 @@ mod tests {
             person(""),
             Party::webhook("shop", "a"),
             Party::claims("shop"),
+            Party::blobs(),
             Party::SERVER,
         ];
         for party in &all {

@@ -1,5 +1,6 @@
 //! Looks for a node on which a pod can run with its claims. It leaves out the rules between pods.
 
+use minipod_decisions::cluster_images::is_fetchable;
 use minipod_proto::{
     Kind, Resource, claims, images, scheduling,
     sleep::Obstacle,
@@ -142,6 +143,7 @@ impl Search<'_> {
         images::of_spec(self.essential.spec())
             .filter(|(image, policy)| *policy == "Never" || image.starts_with(ONLY_LOADED))
             .map(|(image, _)| image)
+            .filter(|image| !is_fetchable(self.view, node, image))
             .find(|image| would_be_listed(image) && !images::is_on(node, image) && !runs(image))
     }
 }

@@ -119,6 +119,19 @@ fn a_loaded_image_that_only_some_nodes_have_prevents_only_the_stop() {
 }
 
 #[test]
+fn an_image_of_the_cluster_is_on_each_node_that_can_fetch_it() {
+    let old = node("a", "").replace("there", "other");
+    let new = old.replace("images: [", "declaredFeatures: [ClusterImages], images: [");
+    let kept = "apiVersion: minipod.dev/v1\nkind: ClusterImage\nmetadata: {name: there-e244f187f6}\nspec: {image: there}\n\
+                status: {versions: [{current: true}], conditions: [{type: Available, status: 'True'}]}";
+    let lost = kept.replace("True", "False");
+    let fields = ("initContainers: [{name: i, image: there, imagePullPolicy: Never}],", "");
+    assert_finds(fields, &[&new, kept], "");
+    assert_finds(fields, &[&old, kept], "lacks the image");
+    assert_finds(fields, &[&new, &lost], "lacks the image");
+}
+
+#[test]
 fn the_next_pod_gets_the_quota_of_the_present_ones() {
     for (pods, want) in [(2, ""), (0, "Admission: the API server refuses its pod: exceeded quota: q")] {
         let quota = format!("kind: ResourceQuota\nmetadata: {{name: q}}\nspec: {{hard: {{pods: '{pods}'}}}}");

@@ -1,0 +1,149 @@
+//! Decides which nodes keep a version of an image, and the conditions that say how safe the image is.
+
+use std::collections::BTreeMap;
+
+use minipod_cluster_images::{
+    AVAILABLE, ClusterImage, ClusterImageStatus, ImageVersion, REDUNDANT, WANTED_COPIES, object_name,
+};
+use minipod_proto::{
+    Kind, features,
+    v1::{Condition, Node, Time},
+};
+
+use crate::ClusterView;
+
+/// How well a node can keep copies. The best state comes first.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub enum KeeperState {
+    /// Ready, and not cordoned.
+    Fit,
+    /// Ready, and cordoned a short time ago, perhaps for a reboot.
+    Cordoned,
+    /// Ready, and cordoned for long. Its copies move to a fit node, if there is one.
+    Leaving,
+    /// Not ready for a short time. Its copies still count, so that a reboot copies nothing.
+    Away,
+    /// Not ready for long, or its agent is of an earlier release.
+    Lost,
+}
+
+/// The state of each node that exists, by name.
+pub type KeeperStates = BTreeMap<String, KeeperState>;
+
+impl KeeperState {
+    /// `is_overdue`: the node has not been fit for longer than a reboot takes.
+    #[must_use]
+    pub fn of(node: &Node, is_overdue: bool) -> KeeperState {
+        match (node.is_ready(), node.spec().unschedulable, is_overdue) {
+            _ if !can_keep(node) => KeeperState::Lost,
+            (true, false, _) => KeeperState::Fit,
+            (true, true, false) => KeeperState::Cordoned,
+            (true, true, true) => KeeperState::Leaving,
+            (false, _, false) => KeeperState::Away,
+            (false, _, true) => KeeperState::Lost,
+        }
+    }
+
+    /// Whether the node answers now.
+    #[must_use]
+    pub fn answers(self) -> bool {
+        self <= KeeperState::Leaving
+    }
+
+    /// Whether the state changes when the node becomes overdue.
+    #[must_use]
+    pub fn is_temporary(self) -> bool {
+        matches!(self, KeeperState::Cordoned | KeeperState::Away)
+    }
+
+    fn is_alive(self) -> bool {
+        self != KeeperState::Lost
+    }
+}
+
+/// Whether a node's agent knows the images of the cluster.
+#[must_use]
+pub fn can_keep(node: &Node) -> bool {
+    node.status().declared_features.iter().any(|feature| feature == features::CLUSTER_IMAGES)
+}
+
+/// Whether a node can get the image of this name from other nodes.
+#[must_use]
+pub fn is_fetchable(view: &dyn ClusterView, node: &Node, name: &str) -> bool {
+    let stored = view.get(Kind::ClusterImage, &object_name(name)).filter(|_| can_keep(node));
+    let image = stored.and_then(|object| ClusterImage::read(&object));
+    image.is_some_and(|image| image.lacks(AVAILABLE).is_none() && !image.named_by(name).is_empty())
+}
+
+fn count(nodes: &[String], states: &KeeperStates, is_counted: fn(KeeperState) -> bool) -> usize {
+    nodes.iter().filter(|node| states.get(*node).copied().is_some_and(is_counted)).count()
+}
+
+/// The nodes of which one should get a copy now. Empty if the version has enough copies, or no keeper could give one.
+#[must_use]
+pub fn next_keepers(version: &ImageVersion, states: &KeeperStates) -> Vec<String> {
+    let staying = count(&version.nodes, states, |state| state == KeeperState::Fit || state.is_temporary());
+    let has_source = version.keepers().any(|node| states.get(node).is_some_and(|state| state.answers()));
+    if staying >= WANTED_COPIES || !has_source {
+        return Vec::new();
+    }
+    // A cordoned node is better than none, but no better than another cordoned node.
+    let is_short = count(&version.nodes, states, KeeperState::is_alive) < WANTED_COPIES;
+    let fitting = states.iter().filter(|(_, state)| **state == KeeperState::Fit || (is_short && state.answers()));
+    fitting.map(|(node, _)| node.clone()).filter(|node| !version.nodes.contains(node)).collect()
+}
+
+/// Releases the keepers that are not needed, and sets the conditions.
+pub fn settle(status: &mut ClusterImageStatus, states: &KeeperStates, now: Time) {
+    status.versions.iter_mut().for_each(|version| release_spare_keepers(version, states));
+    for (kind, wanted) in [(AVAILABLE, 1), (REDUNDANT, WANTED_COPIES)] {
+        let short_of = |is_counted| status.versions.iter().rfind(|one| count(&one.nodes, states, is_counted) < wanted);
+        let (value, reason, message) = match (short_of(KeeperState::is_alive), short_of(KeeperState::answers)) {
+            (Some(version), _) => ("False", if wanted == 1 { "NoCopy" } else { "TooFewCopies" }, lack(version, states)),
+            // A keeper is away, and may come back.
+            (None, Some(_)) => continue,
+            (None, None) => ("True", "Kept", String::new()),
+        };
+        let old = status.conditions.iter().find(|condition| condition.r#type == kind && condition.status == value);
+        let condition = Condition {
+            r#type: kind.to_owned(),
+            status: value.to_owned(),
+            last_transition_time: old.and_then(|old| old.last_transition_time).or(Some(now)),
+            reason: reason.to_owned(),
+            message,
+            observed_generation: 0,
+        };
+        match status.conditions.iter_mut().find(|condition| condition.r#type == kind) {
+            Some(old) => *old = condition,
+            None => status.conditions.push(condition),
+        }
+    }
+}
+
+/// A node that is released deletes its copy. So a lost node stays a keeper until others have taken its place.
+fn release_spare_keepers(version: &mut ImageVersion, states: &KeeperStates) {
+    if count(&version.nodes, states, |state| state <= KeeperState::Cordoned) >= WANTED_COPIES {
+        let mut best = version.nodes.clone();
+        best.sort_by_key(|node| states.get(node).copied().unwrap_or(KeeperState::Lost));
+        version.nodes.retain(|node| best[..WANTED_COPIES].contains(node));
+        version.damaged_nodes.clear();
+    } else if count(&version.nodes, states, KeeperState::answers) > 0 {
+        version.nodes.retain(|node| states.contains_key(node));
+        version.damaged_nodes.retain(|node| states.contains_key(node));
+    }
+}
+
+/// Says what has become of each copy of a version.
+fn lack(version: &ImageVersion, states: &KeeperStates) -> String {
+    let fates = version.keepers().map(|node| match states.get(node) {
+        None => format!("node {node} is deleted"),
+        Some(_) if version.damaged_nodes.contains(node) => format!("node {node} has lost a part"),
+        Some(KeeperState::Lost) => format!("node {node} is lost"),
+        Some(_) => format!("node {node} has a copy"),
+    });
+    let advice = match count(&version.nodes, states, KeeperState::is_alive) {
+        0 => "load the image again, or restore a backup",
+        _ => "the next copy needs another ready node with room",
+    };
+    format!("version {}: {}; {advice}", version.id, fates.collect::<Vec<_>>().join(", "))
+}

@@ -1,0 +1,14 @@
+//! The decisions about images that belong to the cluster. minipod-apiserver-images performs them.
+//!
+//! | file | decides |
+//! |---|---|
+//! | `copies.rs` | which nodes keep a version, and the conditions that say how safe it is |
+//! | `versions.rs` | the versions after a load or a removal, and which older ones are still needed |
+
+mod copies;
+#[cfg(test)]
+mod tests;
+mod versions;
+
+pub use copies::{KeeperState, KeeperStates, can_keep, is_fetchable, next_keepers, settle};
+pub use versions::{add_load, digests_in, remove_named, unneeded};

@@ -1,0 +1,154 @@
+use std::collections::HashSet;
+
+use minipod_cluster_images::{ClusterImage, ClusterImageStatus, ImageVersion};
+use minipod_proto::{
+    Kind,
+    v1::{Container, ContainerStatus, Document, Object, Pod, Time},
+};
+
+use super::{KeeperState, KeeperStates, add_load, digests_in, next_keepers, remove_named, settle, unneeded};
+
+fn digest(letter: &str) -> String {
+    format!("sha256:{}", letter.repeat(64))
+}
+
+fn names(letters: &str) -> Vec<String> {
+    letters.chars().map(String::from).collect()
+}
+
+/// The states of the nodes a, b, c and so on, each by its first letter. `x` is a lost node, and `-` a deleted one.
+fn states(letters: &str) -> KeeperStates {
+    let state = |letter| match letter {
+        'f' => Some(KeeperState::Fit),
+        'c' => Some(KeeperState::Cordoned),
+        'l' => Some(KeeperState::Leaving),
+        'a' => Some(KeeperState::Away),
+        'x' => Some(KeeperState::Lost),
+        _ => None,
+    };
+    ('a'..).zip(letters.chars()).filter_map(|(node, letter)| Some((node.to_string(), state(letter)?))).collect()
+}
+
+/// `ab/c`: a and b have whole copies, and c a damaged one.
+fn kept_by(nodes: &str) -> ImageVersion {
+    let (whole, damaged) = nodes.split_once('/').unwrap_or((nodes, ""));
+    ImageVersion { nodes: names(whole), damaged_nodes: names(damaged), ..ImageVersion::default() }
+}
+
+#[test]
+fn copies_follow_the_nodes() {
+    // The nodes, the keepers, who may get a copy, the keepers that stay, and the conditions Available and Redundant.
+    for (nodes, keepers, next, staying, conditions) in [
+        ("fff", "ab", "", "ab", "True True"),
+        ("f", "a", "", "a", "True False"),
+        ("fff", "a", "bc", "a", "True False"),
+        ("aff", "ab", "", "ab", "True"),
+        ("aaf", "ab", "", "ab", ""),
+        ("xff", "ab", "c", "ab", "True False"),
+        ("xff", "abc", "", "bc", "True True"),
+        ("xf", "ab", "", "ab", "True False"),
+        ("-ff", "ab", "c", "b", "True False"),
+        ("--f", "ab", "", "ab", "False False"),
+        ("-af", "ab", "", "ab", "False"),
+        ("cff", "ab", "", "ab", "True True"),
+        ("lff", "ab", "c", "ab", "True True"),
+        ("lfl", "ab", "", "ab", "True True"),
+        ("lff", "abc", "", "bc", "True True"),
+        ("fl", "a", "b", "a", "True False"),
+        ("cff", "abc", "", "bc", "True True"),
+        ("ff", "b/a", "a", "b/a", "True False"),
+        ("ff", "/ab", "ab", "/ab", "False False"),
+        ("fff", "bc/a", "", "bc", "True True"),
+    ] {
+        let (states, case) = (states(nodes), format!("{nodes} {keepers}"));
+        assert_eq!(next_keepers(&kept_by(keepers), &states), names(next), "{case}");
+        let mut status = ClusterImageStatus { versions: vec![kept_by(keepers)], conditions: Vec::new() };
+        settle(&mut status, &states, Time::default());
+        assert_eq!(status.versions, [kept_by(staying)], "{case}");
+        let values: Vec<&str> = status.conditions.iter().map(|condition| condition.status.as_str()).collect();
+        assert_eq!(values.join(" "), conditions, "{case}");
+        let settled = status.clone();
+        settle(&mut status, &states, "2030-01-01T00:00:00Z".parse().expect("a time"));
+        assert_eq!(status, settled, "{case}: a second round writes");
+    }
+}
+
+/// An image after these loads. `a:amd+b:arm` is one load of two versions.
+fn loaded(loads: &str) -> ClusterImage {
+    let mut image = ClusterImage::new("docker.io/library/web:1");
+    for load in loads.split(' ') {
+        let parts = load.split('+').map(|version| version.split_once(':').unwrap_or((version, "")));
+        let version =
+            |(id, arch): (&str, &str)| ImageVersion { id: digest(id), architecture: arch.into(), ..kept_by("a") };
+        add_load(&mut image.status, &parts.map(version).collect::<Vec<_>>());
+    }
+    image
+}
+
+/// Each version as its letter and its load, in upper case if it is current.
+fn shown<'a>(versions: impl IntoIterator<Item = &'a ImageVersion>) -> String {
+    let words = versions.into_iter().map(|version| (version.current, format!("{}{}", &version.id[70..], version.load)));
+    words.map(|(is_current, word)| if is_current { word.to_uppercase() } else { word }).collect::<Vec<_>>().join(" ")
+}
+
+#[test]
+fn a_load_replaces_the_version_of_its_architecture() {
+    for (loads, wanted) in [
+        ("a:amd a:amd", "A1"),
+        ("a:amd b:amd", "a1 B2"),
+        ("a:amd b:amd a:amd", "b2 A3"),
+        ("a:amd b:arm", "A1 B2"),
+        ("a:amd+b:arm a:amd", "A1 B1"),
+        ("a:amd+b:arm a:amd+c:arm", "b1 A2 C2"),
+        ("a:amd+b:arm c", "a1 b1 C2"),
+        ("a b:amd", "a1 B2"),
+    ] {
+        assert_eq!(shown(&loaded(loads).status.versions), wanted, "{loads}");
+    }
+}
+
+#[test]
+fn a_second_load_repairs_and_forgets_no_copy() {
+    let mut status = ClusterImageStatus { versions: vec![kept_by("a/bc")], conditions: Vec::new() };
+    add_load(&mut status, &[kept_by("ba")]);
+    assert_eq!(status.versions, [ImageVersion { load: 1, current: true, ..kept_by("ab/c") }]);
+}
+
+#[test]
+fn a_removal_takes_a_name_or_one_load() {
+    for (reference, left) in
+        [("web:1".into(), ""), ("web".into(), "a1 B2"), (digest("a"), "B2"), (digest("c"), "a1 B2")]
+    {
+        let mut image = loaded("a b");
+        remove_named(&mut image, &reference);
+        assert_eq!(shown(&image.status.versions), left, "{reference}");
+    }
+}
+
+#[test]
+fn an_older_version_stays_while_an_object_names_its_load() {
+    let pinned = format!("web:1@{}", digest("a"));
+    let pod = |image: &str, id: &str, phase: &str| {
+        let mut pod = Pod::default();
+        pod.spec_mut().containers.push(Container { image: image.into(), ..Container::default() });
+        pod.status_mut().container_statuses.push(ContainerStatus { image_id: id.into(), ..Default::default() });
+        pod.status_mut().phase = phase.into();
+        Object::from(pod)
+    };
+    let revision = |text: &str| Document {
+        content: format!("{{\"data\":{text:?}}}"),
+        ..Document::empty(Kind::ControllerRevision)
+    };
+    let image = loaded("a:amd+b:arm c:amd+d:arm e:amd+f:arm");
+    for (object, wanted) in [
+        (pod("web:1", "", "Running"), "a1 b1 c2 d2"),
+        (pod(&pinned, "", "Pending"), "c2 d2"),
+        (pod(&pinned, "", "Succeeded"), "a1 b1 c2 d2"),
+        (pod("web:1", &digest("d"), "Running"), "a1 b1"),
+        (revision(&pinned).into(), "c2 d2"),
+        (revision("sha256:ää").into(), "a1 b1 c2 d2"),
+    ] {
+        let named = HashSet::from_iter(digests_in(&object));
+        assert_eq!(shown(unneeded(&image.status, &named)), wanted, "{object:?}");
+    }
+}

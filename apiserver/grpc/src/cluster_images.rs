@@ -1,0 +1,88 @@
+//! The services ClusterImages, which loads images for the whole cluster, and ImageBlobs, from which nodes fetch them.
+
+use std::sync::Arc;
+
+use futures_util::{
+    StreamExt, TryStreamExt,
+    stream::{self, BoxStream},
+};
+use minipod_apiserver_images::{ImageKeepers, ImageLoad};
+use minipod_apiserver_write::chain::WriteChain;
+use minipod_component_base::grpc_service;
+use minipod_proto::v1::{
+    BlobLossAnswer, BlobLossReport, ClusterImageLoadNews, ClusterImageLoadRequest, ImageChunk, ReadBlobRequest,
+    cluster_image_load_news::{News, Wanted},
+    cluster_image_load_request::Message,
+    cluster_images_server::ClusterImages,
+    image_blobs_server::ImageBlobs,
+};
+use tonic::{Request, Response, Status, Streaming};
+
+use crate::decode::first_message;
+
+/// The services ClusterImages and ImageBlobs.
+#[derive(Clone)]
+pub struct ClusterImagesApi {
+    /// The nodes with the copies.
+    pub keepers: ImageKeepers,
+    /// Creates the ClusterImages.
+    pub chain: Arc<WriteChain>,
+}
+
+type LoadStream = BoxStream<'static, Result<ClusterImageLoadNews, Status>>;
+type ReadStream = BoxStream<'static, Result<ImageChunk, Status>>;
+
+grpc_service! {
+    impl ClusterImages for ClusterImagesApi {
+        type LoadStream;
+        fn load(Streaming<ClusterImageLoadRequest>) -> LoadStream = load_archive;
+    }
+}
+
+grpc_service! {
+    impl ImageBlobs for ClusterImagesApi {
+        type ReadStream;
+        fn read(ReadBlobRequest) -> ReadStream = read_blob;
+        fn report_loss(BlobLossReport) -> BlobLossAnswer = check_node;
+    }
+}
+
+impl ClusterImagesApi {
+    /// The answer's stream does the work, so the load ends when the client is gone.
+    async fn load_archive(
+        &self,
+        request: Request<Streaming<ClusterImageLoadRequest>>,
+    ) -> Result<Response<LoadStream>, Status> {
+        let mut inbound = request.into_inner();
+        let Some(Message::Start(start)) = first_message(&mut inbound).await.message else {
+            return Err(Status::invalid_argument("message: a load begins with start"));
+        };
+        let load = ImageLoad::begin(self.keepers.clone(), Arc::clone(&self.chain), start).await?;
+        let wanted = News::Wanted(Wanted { digests: load.wanted.iter().map(|blob| blob.digest.clone()).collect() });
+        let upload = inbound.map(|request| match request?.message {
+            Some(Message::Data(data)) => Ok(data),
+            _ => Err(Status::invalid_argument("message: only data follows start")),
+        });
+        let summary = stream::once(load.finish(upload.boxed())).map_ok(News::Summary);
+        let all = stream::iter([Ok(wanted)]).chain(summary);
+        Ok(Response::new(all.map_ok(|news| ClusterImageLoadNews { news: Some(news) }).boxed()))
+    }
+
+    /// Only the blobs of ClusterImages can be read. So no node gets a layer that another one has pulled with a Secret.
+    async fn read_blob(&self, request: Request<ReadBlobRequest>) -> Result<Response<ReadStream>, Status> {
+        let digest = request.into_inner().digest;
+        let mut blob = self.keepers.blob(&digest);
+        if blob.is_none() {
+            // Another API server may have recorded the image a moment ago.
+            self.keepers.registry.catch_up().await?;
+            blob = self.keepers.blob(&digest);
+        }
+        let blob = blob.ok_or_else(|| Status::not_found(format!("no image of the cluster has the blob {digest:?}")))?;
+        Ok(Response::new(self.keepers.read(&blob).map_ok(|data| ImageChunk { data }).boxed()))
+    }
+
+    async fn check_node(&self, request: Request<BlobLossReport>) -> Result<Response<BlobLossAnswer>, Status> {
+        self.keepers.check_copies_on(&request.into_inner().node).await?;
+        Ok(Response::new(BlobLossAnswer {}))
+    }
+}

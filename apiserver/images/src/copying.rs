@@ -1,0 +1,135 @@
+//! Chooses the nodes for copies, and makes the copies.
+
+use std::{
+    cmp::Reverse,
+    collections::{HashMap, HashSet},
+};
+
+use futures_util::future::{BoxFuture, join_all};
+use minipod_cluster_images::{ClusterImage, ImageBlob, ImageVersion};
+use minipod_decisions::cluster_images::KeeperState;
+use tonic::{Code, Status};
+
+use crate::{
+    BlobStream, ImageKeepers,
+    transfer::{NodeStock, of_node},
+};
+
+/// The number of nodes that are asked for their room. A large cluster has no need to ask all.
+const ASKED_NODES: usize = 8;
+
+pub(crate) fn total_bytes<'a>(blobs: impl IntoIterator<Item = &'a ImageBlob>) -> u64 {
+    blobs.into_iter().map(|blob| blob.bytes).fold(0, u64::saturating_add)
+}
+
+impl ImageKeepers {
+    /// Asks some of the nodes for these blobs, and returns the answers, that of the best keeper first: it has room, is
+    /// not cordoned, and lacks the least. A node without room comes last, because its disk may still take the blobs.
+    pub(crate) async fn survey(&self, mut nodes: Vec<String>, blobs: &[ImageBlob]) -> Result<Vec<NodeStock>, Status> {
+        let mut kept = HashMap::<String, HashSet<ImageBlob>>::new();
+        for version in self.images().iter().flat_map(|image| &image.status.versions) {
+            version.keepers().for_each(|node| kept.entry(node.clone()).or_default().extend(version.blobs()));
+        }
+        let (states, nothing) = (self.states(), HashSet::new());
+        let is_cordoned = |node: &str| states.get(node) != Some(&KeeperState::Fit);
+        let kept_by = |node: &str| kept.get(node).unwrap_or(&nothing);
+        let shared = |node: &str| Reverse(total_bytes(blobs.iter().filter(|blob| kept_by(node).contains(blob))));
+        nodes.sort_by_cached_key(|node| (shared(node), is_cordoned(node), total_bytes(kept_by(node))));
+        nodes.truncate(ASKED_NODES);
+        let (mut stocks, mut refusal) = (Vec::new(), Status::unavailable("no ready node can keep an image"));
+        for (node, answer) in nodes.iter().zip(join_all(nodes.iter().map(|node| self.stock(node, blobs))).await) {
+            match answer {
+                Ok(stock) => stocks.push(stock),
+                Err(error) => refusal = of_node(node, &error),
+            }
+        }
+        stocks.sort_by_cached_key(|NodeStock { node, missing, room_bytes }| {
+            let bytes = total_bytes(missing);
+            (bytes > *room_bytes, bytes > 0 && is_cordoned(node), bytes, shared(node), Reverse(*room_bytes))
+        });
+        if stocks.is_empty() { Err(refusal) } else { Ok(stocks) }
+    }
+
+    /// Gives a node the blobs that it lacks, as far as `source` or the recorded keepers have them. Returns the other
+    /// blobs, each with the reason.
+    ///
+    /// # Errors
+    /// When the node's disk is full.
+    pub(crate) async fn gather(
+        &self,
+        stock: &NodeStock,
+        source: Option<&str>,
+    ) -> Result<Vec<(ImageBlob, Status)>, Status> {
+        let mut left = Vec::new();
+        for blob in &stock.missing {
+            let mut nodes = self.holders(&blob.digest);
+            nodes.retain(|node| *node != stock.node && Some(node.as_str()) != source);
+            nodes.splice(..0, source.map(str::to_owned));
+            let copied = match nodes.is_empty() {
+                true => Err(Status::not_found(format!("no other node keeps blob {}", blob.digest))),
+                false => self.put(&stock.node, std::slice::from_ref(blob), self.read_from(nodes, blob)).await,
+            };
+            match copied {
+                Ok(()) => {}
+                Err(error) if error.code() == Code::ResourceExhausted => return Err(of_node(&stock.node, &error)),
+                Err(error) => left.push((blob.clone(), error)),
+            }
+        }
+        Ok(left)
+    }
+
+    /// Makes sure that `wanted` of the nodes have a whole copy. Returns those that have one now, and the last error.
+    pub(crate) async fn copy(
+        &self,
+        version: &ImageVersion,
+        (nodes, wanted): (Vec<String>, usize),
+        source: Option<&str>,
+    ) -> (Vec<String>, Option<Status>) {
+        let stocks = match self.survey(nodes, &version.blobs()).await {
+            Ok(stocks) => stocks,
+            Err(error) => return (Vec::new(), Some(error)),
+        };
+        let (mut keepers, mut failure) = (Vec::new(), None);
+        for stock in stocks {
+            // A further copy is not worth the eviction of a node's pods.
+            if total_bytes(&stock.missing) > stock.room_bytes {
+                failure = Some(Status::resource_exhausted(format!("node {} has no room", stock.node)));
+                continue;
+            }
+            match self.gather(&stock, source).await.map(|mut left| left.pop()) {
+                Ok(None) => keepers.push(stock.node),
+                Ok(Some((_, error))) => {
+                    failure = Some(of_node(&stock.node, &error));
+                    // If no keeper gives a blob, each further node would only get a useless part.
+                    if source.is_none() {
+                        break;
+                    }
+                }
+                Err(error) => failure = Some(error),
+            }
+            if keepers.len() == wanted {
+                break;
+            }
+        }
+        (keepers, failure)
+    }
+
+    /// Gives a version without a copy one again. `open` supplies the blobs that no node has. Returns false if a keeper
+    /// has a whole copy already.
+    pub fn refill<'a>(
+        &'a self,
+        image: &'a ClusterImage,
+        version: &'a ImageVersion,
+        open: &'a (dyn Fn(&ImageBlob) -> BlobStream + Sync),
+    ) -> BoxFuture<'a, Result<bool, Status>> {
+        Box::pin(async move {
+            let stock = self.survey(self.ready_nodes(), &version.blobs()).await?.swap_remove(0);
+            for (blob, _) in self.gather(&stock, None).await? {
+                let stored = self.put(&stock.node, std::slice::from_ref(&blob), open(&blob)).await;
+                stored.map_err(|error| of_node(&stock.node, &error))?;
+            }
+            self.record_copy(&image.metadata.name, version, &stock.node).await?;
+            Ok(!stock.missing.is_empty() || !version.nodes.contains(&stock.node))
+        })
+    }
+}

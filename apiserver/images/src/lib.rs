@@ -1,0 +1,27 @@
+//! The API server's work for images that belong to the cluster. The server stores no byte of an image: it passes blobs
+//! from a client or a node to another node, and records the copies in ClusterImages. `minipod_decisions::cluster_images`
+//! has the decisions, and docs/design/images.md the reasons.
+//!
+//! | file | what it does |
+//! |---|---|
+//! | `records.rs` | reads and writes the ClusterImages |
+//! | `transfer.rs` | gives orders to nodes, and passes blobs on |
+//! | `copying.rs` | chooses a node for a copy, and makes the copy |
+//! | `load.rs` | the steps of a load |
+//! | `unpacking.rs` | lets nodes unpack images before a pod needs them |
+//! | `removal.rs` | removes images from the cluster |
+//! | `upkeep.rs` | repairs copies, and drops older versions |
+#![forbid(unsafe_code)]
+
+mod copying;
+mod load;
+mod records;
+mod removal;
+mod transfer;
+mod unpacking;
+mod upkeep;
+
+pub use load::ImageLoad;
+pub use records::ImageKeepers;
+pub use transfer::BlobStream;
+pub use upkeep::{ImageUpkeep, OLD_VERSION_GRACE};

@@ -1,0 +1,238 @@
+//! The steps of a load: one node gets the archive's files and describes the images, a second node gets a copy, the store
+//! records both, and the ready nodes unpack the images.
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+};
+
+use futures_util::{StreamExt, future::BoxFuture, stream};
+use minipod_apiserver_write::chain::WriteChain;
+use minipod_cluster_images::{
+    ArchiveFile, ClusterImage, DescribedImage, ImageAnswer, ImageBlob, ImageVersion, ImageWork, WANTED_COPIES,
+    is_digest, version_for,
+};
+use minipod_decisions::cluster_images::{add_load, can_keep, settle};
+use minipod_proto::{
+    Kind,
+    v1::{ClusterImageLoadStart, ClusterImageLoadSummary, cluster_image_load_summary, image_load_summary::PerNode},
+};
+use tonic::Status;
+
+use crate::{
+    BlobStream, ImageKeepers,
+    copying::total_bytes,
+    transfer::{STALL_TIMEOUT, UNPACK_TIMEOUT, of_node, within},
+    unpacking::architecture_of,
+};
+
+/// An archive has at most 64 images of 128 layers. The list of this many files still fits into one message.
+const MAX_FILES: usize = 10_000;
+/// The number of nodes that unpack at the same time. All of them read from the same two keepers.
+const UNPACKING_NODES: usize = 16;
+
+/// The versions of a load, by the image's name.
+type LoadedVersions = BTreeMap<String, Vec<ImageVersion>>;
+
+/// A load that waits for the client's blobs.
+pub struct ImageLoad {
+    keepers: ImageKeepers,
+    chain: Arc<WriteChain>,
+    start: ClusterImageLoadStart,
+    /// The node that reads the archive.
+    node: String,
+    /// The blobs that the client has to send, in this order.
+    pub wanted: Vec<ImageBlob>,
+}
+
+impl ImageLoad {
+    /// Chooses the node that reads the archive, and gives it the blobs that other nodes have.
+    ///
+    /// # Errors
+    /// UNIMPLEMENTED if the agents of all ready nodes are of an earlier release.
+    pub fn begin(
+        keepers: ImageKeepers,
+        chain: Arc<WriteChain>,
+        start: ClusterImageLoadStart,
+    ) -> BoxFuture<'static, Result<ImageLoad, Status>> {
+        Box::pin(async move {
+            check_files(&start)?;
+            keepers.registry.catch_up().await?;
+            let nodes = keepers.ready_nodes();
+            if nodes.is_empty() {
+                return Err(Status::unimplemented("no ready node can keep images for the cluster"));
+            }
+            let blobs = Vec::from_iter(BTreeSet::from_iter(files(&start).into_iter().map(|file| file.blob)));
+            let stock = keepers.survey(nodes, &blobs).await?.swap_remove(0);
+            let wanted = keepers.gather(&stock, None).await?.into_iter().map(|(blob, _)| blob).collect();
+            Ok(ImageLoad { keepers, chain, start, node: stock.node, wanted })
+        })
+    }
+
+    /// Does the rest. `upload` has the bytes of the wanted blobs.
+    pub fn finish(self, upload: BlobStream) -> BoxFuture<'static, Result<ClusterImageLoadSummary, Status>> {
+        Box::pin(async move {
+            let described = self.describe(upload).await.map_err(|error| of_node(&self.node, &error))?;
+            let mut summary = ClusterImageLoadSummary::default();
+            let mut loaded = LoadedVersions::new();
+            for DescribedImage { names, version } in described {
+                let version = self.keep(version, &mut summary.warnings).await?;
+                names.into_iter().for_each(|name| loaded.entry(name).or_default().push(version.clone()));
+            }
+            for (name, versions) in &mut loaded {
+                summary.images.extend(self.record(name, versions).await?);
+            }
+            self.hand_out(&loaded, &mut summary).await;
+            Ok(summary)
+        })
+    }
+
+    async fn describe(&self, upload: BlobStream) -> Result<Vec<DescribedImage>, Status> {
+        if !self.wanted.is_empty() {
+            self.keepers.put(&self.node, &self.wanted, exactly(upload, total_bytes(&self.wanted))).await?;
+        }
+        let ClusterImageLoadStart { name, entrypoint, .. } = self.start.clone();
+        let work = ImageWork::Describe { files: files(&self.start), name, entrypoint };
+        match self.keepers.ask(&self.node, (&work, UNPACK_TIMEOUT), ImageAnswer::in_frame).await? {
+            ImageAnswer::Described(images) if !images.is_empty() => Ok(images),
+            _ => Err(Status::internal("it has described no image")),
+        }
+    }
+
+    /// Makes the copies of a version, and returns it with their nodes.
+    async fn keep(&self, version: ImageVersion, warnings: &mut Vec<String>) -> Result<ImageVersion, Status> {
+        let candidates = (self.keepers.ready_nodes(), WANTED_COPIES);
+        let (mut nodes, failure) = self.keepers.copy(&version, candidates, Some(&self.node)).await;
+        let why = failure.as_ref().map_or("no other ready node can keep one", Status::message);
+        let warning = match nodes.as_slice() {
+            [] => return Err(Status::unavailable(format!("keep a copy of the image: {why}"))),
+            [only] => Some(format!("only node {only} has a copy until the cluster can make a second one: {why}")),
+            _ => None,
+        };
+        warnings.extend(warning.filter(|warning| !warnings.contains(warning)));
+        nodes.sort();
+        Ok(ImageVersion { nodes, damaged_nodes: Vec::new(), ..version })
+    }
+
+    /// Writes the versions of one name into its ClusterImage, and replaces them with their stored form.
+    async fn record(
+        &self,
+        name: &str,
+        versions: &mut Vec<ImageVersion>,
+    ) -> Result<Vec<cluster_image_load_summary::Image>, Status> {
+        let new = ClusterImage::new(name);
+        if !self.keepers.registry.cache.has(Kind::ClusterImage, &new.metadata.name) {
+            self.chain.create_if_missing(new.to_object()).await?;
+        }
+        let (states, now, mut before) = (self.keepers.states(), self.keepers.registry.now(), Vec::new());
+        let mut add = |image: &mut ClusterImage| {
+            before = image.named_by(name).iter().map(|version| version.id.clone()).collect();
+            if image.metadata.deletion_timestamp.is_none() {
+                add_load(&mut image.status, versions);
+                settle(&mut image.status, &states, now);
+            }
+        };
+        let image = self.keepers.edit(&new.metadata.name, &mut add).await?;
+        if image.metadata.deletion_timestamp.is_some() {
+            let text = format!("ClusterImage {} is being deleted, and waits for its finalizers", new.metadata.name);
+            return Err(Status::failed_precondition(text));
+        }
+        let mut stored = image.status.versions;
+        stored.retain(|version| versions.iter().any(|loaded| loaded.id == version.id));
+        *versions = stored;
+        let rows = versions.iter().map(|version| cluster_image_load_summary::Image {
+            name: name.to_owned(),
+            id: version.id.clone(),
+            architecture: version.architecture.clone(),
+            keepers: version.nodes.clone(),
+            bytes: version.bytes(),
+            is_unchanged: before.contains(&version.id),
+        });
+        Ok(rows.collect())
+    }
+
+    async fn hand_out(&self, loaded: &LoadedVersions, summary: &mut ClusterImageLoadSummary) {
+        let (mut unpacking, mut architectures) = (Vec::new(), BTreeSet::from([String::new()]));
+        for entry in self.keepers.registry.cache.all(Kind::Node) {
+            let Some(node) = entry.object.as_node().filter(|node| node.is_ready()) else { continue };
+            let architecture = architecture_of(node);
+            architectures.insert(architecture.clone());
+            if !can_keep(node) {
+                summary.older_nodes.push(entry.key.clone());
+            } else if !self.start.on_demand {
+                unpacking.push(self.unpack_on(entry.key.clone(), architecture, loaded));
+            }
+        }
+        summary.nodes = stream::iter(unpacking).buffered(UNPACKING_NODES).collect().await;
+        for (name, versions) in loaded {
+            if !versions.iter().any(|version| architectures.contains(&version.architecture)) {
+                let own: Vec<&str> = versions.iter().map(|version| version.architecture.as_str()).collect();
+                summary.warnings.push(format!("{name} is for {}, and no ready node is", own.join(" and ")));
+            }
+        }
+    }
+
+    fn unpack_on<'a>(
+        &'a self,
+        node: String,
+        architecture: String,
+        loaded: &'a LoadedVersions,
+    ) -> BoxFuture<'a, PerNode> {
+        Box::pin(async move {
+            let mut result = PerNode { node, ..PerNode::default() };
+            for (name, versions) in loaded {
+                let Some(version) = version_for(versions, &architecture) else { continue };
+                match self.keepers.provide(&result.node, name, version).await {
+                    // An image with several names is reported once, with all of them.
+                    Ok(images) => {
+                        result.images.retain(|earlier| images.iter().all(|image| image.digest != earlier.digest));
+                        result.images.extend(images);
+                    }
+                    Err(error) => result.error = error.message().to_owned(),
+                }
+            }
+            result
+        })
+    }
+}
+
+fn check_files(start: &ClusterImageLoadStart) -> Result<(), Status> {
+    let count = start.files.len();
+    if !(1..=MAX_FILES).contains(&count) {
+        return Err(Status::invalid_argument(format!("files: {count}; want 1 to {MAX_FILES}")));
+    }
+    let mut sizes = BTreeMap::new();
+    for (index, file) in start.files.iter().enumerate() {
+        let problem = if !is_digest(&file.digest) {
+            format!("digest: {:?}; want sha256: and 64 hex digits in lower case", file.digest)
+        } else if *sizes.entry(&file.digest).or_insert(file.bytes) != file.bytes {
+            format!("bytes: {}; want the size of the earlier file with this digest", file.bytes)
+        } else {
+            continue;
+        };
+        return Err(Status::invalid_argument(format!("files[{index}].{problem}")));
+    }
+    Ok(())
+}
+
+fn files(start: &ClusterImageLoadStart) -> Vec<ArchiveFile> {
+    let files = start.files.iter().cloned();
+    files
+        .map(|file| ArchiveFile { path: file.path, blob: ImageBlob { digest: file.digest, bytes: file.bytes } })
+        .collect()
+}
+
+/// Ends after this number of bytes, although the client keeps its stream open. Fails if the upload has another length.
+fn exactly(upload: BlobStream, bytes: u64) -> BlobStream {
+    let pieces = stream::try_unfold((upload, bytes), |(mut upload, left)| async move {
+        if left == 0 {
+            return Ok(None);
+        }
+        let piece = within(STALL_TIMEOUT, async { upload.next().await.transpose() }).await?;
+        let piece = piece.ok_or_else(|| Status::aborted("the upload broke off"))?;
+        let too_long = || Status::invalid_argument("data: more bytes than the wanted blobs have");
+        let left = left.checked_sub(piece.len() as u64).ok_or_else(too_long)?;
+        Ok(Some((piece, (upload, left))))
+    });
+    pieces.boxed()
+}

@@ -1,0 +1,112 @@
+//! Reads and writes the ClusterImages, which record the keepers of each blob.
+
+use std::sync::Arc;
+
+use minipod_apiserver_storage::error::ApiError;
+use minipod_apiserver_tunnels::Tunnels;
+use minipod_apiserver_write::registry::{Registry, Verdict};
+use minipod_cluster_images::{ClusterImage, ImageBlob, ImageVersion};
+use minipod_decisions::cluster_images::{KeeperState, KeeperStates};
+use minipod_proto::{Kind, v1::Object};
+
+/// The nodes that keep the cluster's images.
+#[derive(Clone)]
+pub struct ImageKeepers {
+    /// The cluster's objects.
+    pub registry: Arc<Registry>,
+    /// Orders reach the agents through these.
+    pub tunnels: Arc<Tunnels>,
+}
+
+impl ImageKeepers {
+    /// All ClusterImages in the cache.
+    pub fn images(&self) -> Vec<ClusterImage> {
+        self.images_with("")
+    }
+
+    /// The images that have this text. Searching is much faster than parsing.
+    fn images_with(&self, text: &str) -> Vec<ClusterImage> {
+        let mut entries = self.registry.cache.all(Kind::ClusterImage);
+        entries.retain(|entry| entry.object.as_document().is_some_and(|document| document.content.contains(text)));
+        entries.iter().filter_map(|entry| ClusterImage::read(&entry.object)).collect()
+    }
+
+    fn versions_with(&self, digest: &str) -> Vec<ImageVersion> {
+        let versions = self.images_with(digest).into_iter().flat_map(|image| image.status.versions);
+        versions.filter(|version| version.blobs().iter().any(|blob| blob.digest == digest)).collect()
+    }
+
+    /// The blob with this digest, if an image of the cluster has it.
+    pub fn blob(&self, digest: &str) -> Option<ImageBlob> {
+        self.versions_with(digest).iter().flat_map(ImageVersion::blobs).find(|blob| blob.digest == digest)
+    }
+
+    /// The keepers of all versions with this blob, each once. Ready nodes with a whole copy come first.
+    pub(crate) fn holders(&self, digest: &str) -> Vec<String> {
+        let versions = self.versions_with(digest);
+        let mut holders: Vec<String> = versions.iter().flat_map(ImageVersion::keepers).cloned().collect();
+        holders.sort();
+        holders.dedup();
+        let is_whole = |node: &String| versions.iter().any(|version| version.nodes.contains(node));
+        holders.sort_by_cached_key(|node| (!self.is_ready(node), !is_whole(node)));
+        holders
+    }
+
+    fn is_ready(&self, node: &str) -> bool {
+        let entry = self.registry.cache.get(Kind::Node, node);
+        entry.is_some_and(|entry| entry.object.as_node().is_some_and(|node| node.is_ready()))
+    }
+
+    /// The states of all nodes, as if none were overdue.
+    pub(crate) fn states(&self) -> KeeperStates {
+        let nodes = self.registry.cache.all(Kind::Node);
+        nodes
+            .iter()
+            .filter_map(|entry| Some((entry.key.clone(), KeeperState::of(entry.object.as_node()?, false))))
+            .collect()
+    }
+
+    /// The ready nodes that can keep copies.
+    pub(crate) fn ready_nodes(&self) -> Vec<String> {
+        self.states().into_iter().filter(|(_, state)| state.answers()).map(|(node, _)| node).collect()
+    }
+
+    /// Changes the status of an image, and waits until the cache shows the result. `change` may run several times. An
+    /// image that loses its last version is removed, unless it has finalizers.
+    pub(crate) async fn edit(
+        &self,
+        name: &str,
+        change: &mut (dyn FnMut(&mut ClusterImage) + Send),
+    ) -> Result<ClusterImage, ApiError> {
+        let mut edited = ClusterImage::default();
+        let decide = |stored: &Object| {
+            let unreadable = || ApiError::Precondition(format!("ClusterImage {name} cannot be read: delete it"));
+            let old = ClusterImage::read(stored).ok_or_else(unreadable)?;
+            edited = old.clone();
+            change(&mut edited);
+            Ok(if edited == old {
+                Verdict::Keep
+            } else if edited.status.versions.is_empty() && edited.metadata.finalizers.is_empty() {
+                Verdict::Remove
+            } else {
+                Verdict::put(edited.to_object())
+            })
+        };
+        let written = self.registry.modify_without_admission(Kind::ClusterImage, name, decide).await?;
+        self.registry.cache.reach(written.revision).await?;
+        Ok(edited)
+    }
+
+    /// Records that a node has all blobs of a version, unless the version has got other blobs meanwhile.
+    pub(crate) async fn record_copy(&self, name: &str, copied: &ImageVersion, node: &str) -> Result<(), ApiError> {
+        let mut add = |image: &mut ClusterImage| {
+            for version in image.status.versions.iter_mut().filter(|version| version.blobs() == copied.blobs()) {
+                version.damaged_nodes.retain(|keeper| keeper != node);
+                if !version.nodes.iter().any(|keeper| keeper == node) {
+                    version.nodes.push(node.to_owned());
+                }
+            }
+        };
+        self.edit(name, &mut add).await.map(drop)
+    }
+}

@@ -1,0 +1,167 @@
+//! Gives orders about images to nodes, and passes blobs on. The node that receives a blob checks its digest.
+
+use std::{
+    collections::{HashSet, VecDeque},
+    time::Duration,
+};
+
+use bytes::Bytes;
+use futures_util::{
+    StreamExt,
+    stream::{self, BoxStream},
+};
+use minipod_apiserver_tunnels::{Party, Tunnel, frame};
+use minipod_cluster_images::{BLOB_FRAME_BYTES, ImageAnswer, ImageBlob, ImageWork};
+use minipod_proto::v1::tunnel_frame::Frame;
+use tonic::{Code, Status};
+
+use crate::ImageKeepers;
+
+/// A transfer fails if no byte moves for this long.
+pub(crate) const STALL_TIMEOUT: Duration = Duration::from_secs(60);
+/// Time limit for a node to unpack or to sync an image: up to 128 GiB, at some 100 MB/s. If the node is gone, its
+/// connection breaks much earlier.
+pub(crate) const UNPACK_TIMEOUT: Duration = Duration::from_secs(1_800);
+/// Time limit for a node to say which blobs it lacks.
+const LOOK_TIMEOUT: Duration = Duration::from_secs(15);
+
+/// The bytes of blobs. An error ends the stream.
+pub type BlobStream = BoxStream<'static, Result<Bytes, Status>>;
+
+/// A node's answer to [`ImageWork::Missing`].
+pub(crate) struct NodeStock {
+    pub node: String,
+    pub missing: Vec<ImageBlob>,
+    pub room_bytes: u64,
+}
+
+impl ImageKeepers {
+    /// Gives an order, and returns the last answer that `answer_in` finds.
+    pub(crate) async fn ask<T>(
+        &self,
+        node: &str,
+        (work, time_limit): (&ImageWork, Duration),
+        answer_in: fn(Frame) -> Option<T>,
+    ) -> Result<T, Status> {
+        let answer = async { self.tunnels.open(node, work.to_request(), "").await?.last_answer(answer_in).await };
+        within(time_limit, answer).await?.ok_or_else(|| Status::internal(format!("node {node} has given no answer")))
+    }
+
+    /// Asks a node which of these blobs it lacks.
+    pub(crate) async fn stock(&self, node: &str, blobs: &[ImageBlob]) -> Result<NodeStock, Status> {
+        let work = ImageWork::Missing(blobs.to_vec());
+        match self.ask(node, (&work, LOOK_TIMEOUT), ImageAnswer::in_frame).await? {
+            ImageAnswer::Missing { blobs: mut missing, room_bytes } => {
+                // Otherwise a node could make the server fetch any blob for it.
+                let asked: HashSet<&ImageBlob> = blobs.iter().collect();
+                missing.retain(|blob| asked.contains(blob));
+                Ok(NodeStock { node: node.to_owned(), missing, room_bytes })
+            }
+            ImageAnswer::Described(_) => Err(Status::internal(format!("node {node} has given an unexpected answer"))),
+        }
+    }
+
+    /// Stores blobs on a node. `bytes` has one after the other.
+    pub(crate) async fn put(&self, node: &str, blobs: &[ImageBlob], mut bytes: BlobStream) -> Result<(), Status> {
+        let tunnel = self.tunnels.open(node, ImageWork::Receive(blobs.to_vec()).to_request(), "").await?;
+        let outbound = tunnel.outbound.clone();
+        let feed = async {
+            'pieces: while let Some(mut piece) = bytes.next().await.transpose()? {
+                while !piece.is_empty() {
+                    let data = Frame::Data(piece.split_to(piece.len().min(BLOB_FRAME_BYTES)));
+                    if !within(STALL_TIMEOUT, async { Ok(outbound.send(frame(data)).await.is_ok()) }).await? {
+                        // The node has closed the stream, and its answer has the reason.
+                        break 'pieces;
+                    }
+                }
+            }
+            within(UNPACK_TIMEOUT, std::future::pending()).await
+        };
+        // The arm that ends first ends the transfer.
+        tokio::select! {
+            biased;
+            stored = tunnel.last_answer(|_| Some(())) => stored.map(drop),
+            failed = feed => failed,
+        }
+    }
+
+    /// Reads a blob of an image from its keepers. If one fails, the next one goes on. The caller checks the digest.
+    pub fn read(&self, blob: &ImageBlob) -> BlobStream {
+        self.read_from(self.holders(&blob.digest), blob)
+    }
+
+    pub(crate) fn read_from(&self, nodes: Vec<String>, blob: &ImageBlob) -> BlobStream {
+        let (keepers, blob, nodes) = (self.clone(), blob.clone(), nodes.into());
+        let reader =
+            BlobReader { keepers, blob, nodes, tunnel: None, position: 0, given_bytes: 0, failures: Vec::new() };
+        stream::try_unfold(reader, |mut reader| async move { Ok(reader.next().await?.map(|piece| (piece, reader))) })
+            .boxed()
+    }
+}
+
+struct BlobReader {
+    keepers: ImageKeepers,
+    blob: ImageBlob,
+    /// The keepers that have not failed yet. The tunnel leads to the first.
+    nodes: VecDeque<String>,
+    tunnel: Option<Tunnel>,
+    /// The number of bytes that have come through the tunnel.
+    position: u64,
+    given_bytes: u64,
+    failures: Vec<String>,
+}
+
+impl BlobReader {
+    async fn next(&mut self) -> Result<Option<Bytes>, Status> {
+        while let Some(node) = self.nodes.front().cloned() {
+            let error = match self.next_from(&node).await {
+                Ok(piece) => return Ok(piece),
+                Err(error) => error,
+            };
+            let failure = format!("node {node}: {}", error.message());
+            // The caller has wrong bytes already. The keeper has deleted its blob, so a second attempt succeeds.
+            if error.code() == Code::DataLoss && self.given_bytes > 0 {
+                return Err(Status::data_loss(failure));
+            }
+            self.failures.push(failure);
+            self.nodes.pop_front();
+            (self.tunnel, self.position) = (None, 0);
+        }
+        let failures = if self.failures.is_empty() { "no node keeps it".to_owned() } else { self.failures.join("; ") };
+        Err(Status::unavailable(format!("read blob {} from another node: {failures}", self.blob.digest)))
+    }
+
+    async fn next_from(&mut self, node: &str) -> Result<Option<Bytes>, Status> {
+        let tunnel = match &mut self.tunnel {
+            Some(tunnel) => tunnel,
+            none => {
+                let request = ImageWork::Send(vec![self.blob.clone()]).to_request();
+                none.insert(self.keepers.tunnels.open_for(Party::blobs(), node, request, "").await?)
+            }
+        };
+        while let Some(frame) = within(STALL_TIMEOUT, tunnel.next()).await? {
+            let Frame::Data(piece) = frame else { continue };
+            self.position += piece.len() as u64;
+            if self.position > self.blob.bytes {
+                break;
+            }
+            // An earlier keeper may have given the beginning.
+            let new_bytes = usize::try_from(self.position.saturating_sub(self.given_bytes)).unwrap_or(0);
+            if new_bytes > 0 {
+                self.given_bytes = self.position;
+                return Ok(Some(piece.slice(piece.len() - new_bytes..)));
+            }
+        }
+        if self.position == self.blob.bytes { Ok(None) } else { Err(Status::data_loss("the blob has another size")) }
+    }
+}
+
+pub(crate) async fn within<T>(limit: Duration, work: impl Future<Output = Result<T, Status>>) -> Result<T, Status> {
+    let late = || Err(Status::deadline_exceeded(format!("no progress within {} s", limit.as_secs())));
+    tokio::time::timeout(limit, work).await.unwrap_or_else(|_| late())
+}
+
+/// Puts the node's name before an error.
+pub(crate) fn of_node(node: &str, error: &Status) -> Status {
+    Status::new(error.code(), format!("node {node}: {}", error.message()))
+}

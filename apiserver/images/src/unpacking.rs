@@ -1,0 +1,58 @@
+//! Lets nodes fetch and unpack images of the cluster before a pod needs them.
+
+use futures_util::future::BoxFuture;
+use minipod_cluster_images::{ImageVersion, ImageWork, version_for};
+use minipod_decisions::cluster_images::can_keep;
+use minipod_proto::{
+    Kind,
+    v1::{ImageInfo, Node, tunnel_frame::Frame},
+};
+use tonic::Status;
+
+use crate::{
+    ImageKeepers,
+    transfer::{UNPACK_TIMEOUT, of_node},
+};
+
+pub(crate) fn architecture_of(node: &Node) -> String {
+    node.status().node_info.as_ref().map(|info| info.architecture.clone()).unwrap_or_default()
+}
+
+impl ImageKeepers {
+    /// Lets a node unpack a version, and returns the node's records of it.
+    pub(crate) async fn provide(
+        &self,
+        node: &str,
+        image: &str,
+        version: &ImageVersion,
+    ) -> Result<Vec<ImageInfo>, Status> {
+        let work = ImageWork::Provide { image: image.to_owned(), version: version.clone() };
+        let images_in = |frame| if let Frame::ImageLoaded(loaded) = frame { Some(loaded.images) } else { None };
+        self.ask(node, (&work, UNPACK_TIMEOUT), images_in).await
+    }
+
+    /// Lets the first of the nodes that can do so unpack those of the references that are images of the cluster. Returns
+    /// that node; `None` if there is no such node or image.
+    pub fn provide_on_one<'a>(
+        &'a self,
+        nodes: &'a [String],
+        references: &'a [String],
+    ) -> BoxFuture<'a, Result<Option<String>, Status>> {
+        Box::pin(async move {
+            let chosen = nodes.iter().find_map(|name| {
+                let entry = self.registry.cache.get(Kind::Node, name)?;
+                Some((name, architecture_of(entry.object.as_node().filter(|node| can_keep(node))?)))
+            });
+            let Some((node, architecture)) = chosen else { return Ok(None) };
+            let mut provided = None;
+            for image in self.images() {
+                for reference in references {
+                    let Some(version) = version_for(image.named_by(reference), &architecture) else { continue };
+                    self.provide(node, &image.spec.image, version).await.map_err(|error| of_node(node, &error))?;
+                    provided = Some(node.clone());
+                }
+            }
+            Ok(provided)
+        })
+    }
+}

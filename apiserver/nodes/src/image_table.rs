@@ -1,0 +1,66 @@
+//! Sends a node the table of the images that belong to the cluster: all rows when its session begins, and then the
+//! changed ones.
+
+use std::{collections::BTreeMap, sync::Arc};
+
+use minipod_apiserver_cache::{Cache, Cut, Filter, Subscription, wire::EncodedMessage};
+use minipod_apiserver_storage::error::ApiError;
+use minipod_cluster_images::{ClusterImage, ImageRow};
+use minipod_decisions::cluster_images::can_keep;
+use minipod_proto::{
+    Kind,
+    v1::{ClusterImageChanges, ServerMessage, server_message},
+};
+
+/// Tracks which rows a session has sent to its agent.
+pub(super) struct AgentImages {
+    cache: Arc<Cache>,
+    /// Only wakes the session. The rows come from the cache, which is never behind a pod that the session sends.
+    watch: Subscription,
+    /// The revision of each object that the agent knows; `None` before the first message.
+    sent: Option<BTreeMap<String, i64>>,
+}
+
+impl AgentImages {
+    /// `None` if the node's agent is of an earlier release.
+    pub(super) fn new(cache: &Arc<Cache>, node: &str) -> Result<Option<AgentImages>, ApiError> {
+        if !cache.get(Kind::Node, node).is_some_and(|entry| entry.object.as_node().is_some_and(can_keep)) {
+            return Ok(None);
+        }
+        let filter = Filter::parse(Kind::ClusterImage, "", "", "")?;
+        let watch = cache.subscribe(Kind::ClusterImage, filter, cache.revision())?.without_bookmarks();
+        Ok(Some(AgentImages { cache: Arc::clone(cache), watch, sent: None }))
+    }
+
+    /// Waits for a change, and returns the messages for it. Cancel safe.
+    pub(super) async fn next(&mut self) -> Result<Vec<EncodedMessage>, Cut> {
+        self.watch.next().await?;
+        Ok(self.unsent())
+    }
+
+    /// The messages that bring the agent's table up to date. Each has one row, because a row can be large.
+    pub(super) fn unsent(&mut self) -> Vec<EncodedMessage> {
+        let entries = self.cache.all(Kind::ClusterImage);
+        let current = || entries.iter().map(|entry| (&entry.key, &entry.revision));
+        if self.sent.as_ref().is_some_and(|sent| sent.iter().eq(current())) {
+            return Vec::new();
+        }
+        let present: BTreeMap<String, i64> = current().map(|(key, revision)| (key.clone(), *revision)).collect();
+        let (is_complete, sent) = (self.sent.is_none(), self.sent.take().unwrap_or_default());
+        let removed_rows = sent.keys().filter(|key| !present.contains_key(*key)).cloned().collect();
+        let mut messages = vec![ClusterImageChanges { is_complete, removed_rows, ..Default::default() }];
+        for entry in entries.iter().filter(|entry| sent.get(&entry.key) != Some(&entry.revision)) {
+            let ClusterImage { spec, status, .. } = ClusterImage::read(&entry.object).unwrap_or_default();
+            if status.versions.is_empty() {
+                messages[0].removed_rows.push(entry.key.clone());
+            } else {
+                let row = ImageRow { image: spec.image, versions: status.versions }.encode();
+                messages.push(ClusterImageChanges { rows: [(entry.key.clone(), row)].into(), ..Default::default() });
+            }
+        }
+        self.sent = Some(present);
+        messages.iter_mut().rev().skip(1).for_each(|changes| changes.has_more = true);
+        let wrap = |changes| ServerMessage { message: Some(server_message::Message::ClusterImages(changes)) };
+        messages.into_iter().map(|changes| EncodedMessage::Plain(Box::new(wrap(changes)))).collect()
+    }
+}

@@ -1,0 +1,77 @@
+//! Keeps two copies of each image that belongs to the cluster, and drops the older versions that nothing needs.
+//! minipod-apiserver-images does the work.
+
+use std::sync::Arc;
+
+use minipod_apiserver_cache::{Cache, entry::CachedObject};
+use minipod_apiserver_claim_data::runner::Lead;
+use minipod_apiserver_images::{ImageUpkeep, OLD_VERSION_GRACE};
+use minipod_apiserver_storage::error::ApiError;
+use minipod_decisions::cluster_images::KeeperState;
+use minipod_proto::Kind;
+
+use crate::controller_manager::{Controller, Leader, ObjectChange, RunsOn, TaskOutcome, TaskQueue};
+
+/// Each copy takes the disks and the network of two nodes.
+const COPIES_AT_ONCE: usize = 2;
+
+/// Only the leader works, so that two servers do not make the same copy.
+pub(crate) struct ImageController {
+    pub upkeep: ImageUpkeep,
+    pub cache: Arc<Cache>,
+    pub leader: Arc<Leader>,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub(crate) enum ImageTask {
+    /// The copies of the ClusterImage with this name.
+    Copies(String),
+    /// The older versions of all images, because one search through the workloads serves all.
+    OldVersions,
+}
+
+impl Controller for ImageController {
+    type Key = ImageTask;
+
+    const NAME: &'static str = "images";
+
+    fn follows(kind: Kind) -> bool {
+        matches!(kind, Kind::ClusterImage | Kind::Node)
+    }
+
+    fn runs_on(&self) -> RunsOn<'_> {
+        RunsOn::Leader(&self.leader)
+    }
+
+    fn max_running(&self) -> usize {
+        COPIES_AT_ONCE
+    }
+
+    fn after_relist(&self, listed: &mut Vec<Arc<CachedObject>>, _: &mut TaskQueue<ImageTask>) {
+        // The task of each image reads all nodes anyway.
+        listed.retain(|entry| entry.object.stored_kind() == Kind::ClusterImage);
+    }
+
+    fn on_change(&self, change: &ObjectChange, queue: &mut TaskQueue<ImageTask>) {
+        if change.kind == Kind::ClusterImage {
+            queue.push(ImageTask::Copies(change.last.key.clone()));
+            queue.push_after(ImageTask::OldVersions, OLD_VERSION_GRACE);
+        } else if self.cache.count(Kind::ClusterImage) > 0 && state_of(change.before) != state_of(change.after) {
+            self.upkeep.forget_node(&change.last.key);
+            queue.extend(self.cache.all(Kind::ClusterImage).iter().map(|image| ImageTask::Copies(image.key.clone())));
+        }
+    }
+
+    async fn reconcile(&self, task: &ImageTask, _: Option<String>) -> Result<TaskOutcome, ApiError> {
+        let pause = match task {
+            ImageTask::Copies(_) if !self.leader.confirm().await => return Ok(TaskOutcome::Failed { refusal: None }),
+            ImageTask::Copies(name) => self.upkeep.tend(name).await?,
+            ImageTask::OldVersions => self.upkeep.drop_old_versions().await?.then_some(OLD_VERSION_GRACE),
+        };
+        Ok(pause.map_or(TaskOutcome::DONE, TaskOutcome::again_after))
+    }
+}
+
+fn state_of(node: Option<&Arc<CachedObject>>) -> Option<KeeperState> {
+    Some(KeeperState::of(node?.object.as_node()?, false))
+}
