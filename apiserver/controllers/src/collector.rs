@@ -1,5 +1,5 @@
 //! The garbage collector: deletes an object when all its owners are gone, and finishes the deletions that wait for
-//! dependents. It also ends the deleted pods that have no node.
+//! dependents. It also ends the deleted pods that have no node, and deletes the copies of a deleted Secret.
 
 use minipod_api_types::{CustomResourceDefinition, ResourceScope};
 pub(crate) use minipod_decisions::{FOREGROUND, ORPHAN};
@@ -10,7 +10,7 @@ use minipod_proto::{
 
 use crate::{
     ClusterView, ControllerPlan, MetadataChange, ObjectRef, PlanContext, PlannedWrite, Propagation, SharedObject,
-    job::TRACKING,
+    job::TRACKING, sources,
 };
 
 /// Time after its deletion at which a pod without a node fails. Usually its finalizers are removed sooner.
@@ -117,6 +117,8 @@ pub(crate) fn plan(kind: Kind, key: &str, context: &PlanContext) -> ControllerPl
         if !dependents().iter().any(|dependent| dependent.meta().owner_references.iter().any(blocks)) {
             plan.change(&object, MetadataChange::RemoveFinalizer(FOREGROUND));
         }
+    } else if meta.deletion_timestamp.is_none() && sources::has_lost_its_secret(&object, view) {
+        plan.delete(&object);
     } else if meta.deletion_timestamp.is_none() && view.obeys_owners(&meta.uid) {
         follow_owners(&object, view, dependents, &mut plan);
     }

@@ -13,6 +13,7 @@
 //! | module | what it decides |
 //! |---|---|
 //! | `replica_set`, `deployment`, `stateful_set`, `daemon_set`, `job`, `cron_job` | the pods and status of each kind |
+//! | `sources` | the ConfigMaps, Secrets and loaded images of a guarded Deployment's revisions |
 //! | `endpoints` | the EndpointSlices, the Endpoints and the status of a Service |
 //! | [`address_pool`] | which LoadBalancer has which address of the pool |
 //! | [`autoscaler`] | the number of replicas |
@@ -51,6 +52,7 @@ mod revisions;
 mod selector_index;
 pub mod sidecar;
 mod sleep;
+mod sources;
 mod stateful_set;
 mod triggers;
 #[cfg(test)]

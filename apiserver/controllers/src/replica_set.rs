@@ -10,6 +10,7 @@ use crate::{
     owner::{count, count_to_usize, creation_order},
     pods::{self, BURST, is_active, is_available, is_ready},
     sleep::{self, Order},
+    sources::CopiesOfSet,
     workload::{ReconciledObject, with_conditions},
 };
 
@@ -58,13 +59,19 @@ pub(crate) fn plan<T: SpecAndStatus>(set: &ReconciledObject<T>, context: &PlanCo
     } else {
         format!("{wanted} are wanted, and there were {present}")
     };
-    if present < wanted && !sleep::awaits_predecessor(&owned) && !pods::waits_after_failures(&owned, context, plan) {
-        let pod = pods::from_template(set, set.template(), plan).map(|pod| Object::from(order.mark(pod)));
+    let copies = CopiesOfSet::of(set, context.view);
+    let may_create = present < wanted && !copies.lacks_one() && !sleep::awaits_predecessor(&owned);
+    if may_create && !pods::waits_after_failures(&owned, context, plan) {
+        let pod = copies.new_pod(plan).map(|pod| Object::from(order.mark(pod)));
         plan.create_pods(pod.into_iter().cycle().take(count_to_usize(wanted - present).min(BURST)), &why);
     } else if present > wanted {
         pods::sort_for_deletion(&mut active);
         plan.delete_pods(active.iter().map(|(pod, _)| *pod).take(count_to_usize(present - wanted).min(BURST)), &why);
+    } else {
+        copies.replace_harmed(&owned, context.view, plan);
     }
+    // After the pods, because the refusal of a plan's first creation stops the others.
+    copies.provide(&owned, plan);
     forget_old_failures(&owned, context, plan);
 }
 

@@ -16,6 +16,7 @@ use crate::{
     quota,
     selector_index::SelectorIndex,
     sleep,
+    sources::SourceIndex,
 };
 
 /// The kinds that have a controller.
@@ -48,6 +49,7 @@ pub enum ControllerTask {
 #[derive(Default)]
 pub struct Triggers {
     selectors: SelectorIndex,
+    sources: SourceIndex,
 }
 
 impl Triggers {
@@ -108,6 +110,7 @@ impl Triggers {
         }
         tasks.extend(endpoints::triggers::after(view, kind, before, after));
         tasks.extend(sleep::triggers::after(view, kind, before, after, has_new_spec));
+        tasks.extend(self.sources.after(kind, before, after, has_new_spec));
         collect(view, kind, (before, after), &mut tasks);
         tasks
     }

@@ -19,7 +19,9 @@ pub use place::HasRoom;
 use crate::{
     ClusterView, ControllerPlan, PlanContext, PlannedWrite, SharedObject, needed_config,
     owner::{StoredDocument, name_with_suffix},
-    pods, quota, sleep, stateful_set,
+    quota, sleep,
+    sources::CopiesOfSet,
+    stateful_set,
     workload::ReconciledObject,
 };
 
@@ -70,7 +72,7 @@ impl Subject {
         let sets =
             ReconciledObject::<ReplicaSet>::read_all(self.workload.children(context.view, Kind::ReplicaSet), unused);
         let of_set = |set: &ReconciledObject<ReplicaSet>| {
-            let mut pod = pods::from_template(set, set.template(), unused)?;
+            let mut pod = CopiesOfSet::of(set, context.view).new_pod(unused)?;
             // Refusals name the pod, and a random name would change them each time.
             pod.meta_mut().name = name_with_suffix(set.name(), "xxxxx", 63);
             Some(pod)

@@ -1,0 +1,221 @@
+//! Makes the copies of a ReplicaSet, and gives its pods their names.
+//!
+//! The name of a copy comes from the uid and the resourceVersion of its source, so it tells nothing about the content.
+//! Each ReplicaSet that has a copy is one of its owners, and the garbage collector deletes the copy after the last one.
+
+use std::collections::BTreeMap;
+
+use minipod_api_types::{
+    dormant::TOKEN_SECRET,
+    release_sources::{ABSENT, COPY_OF, COPY_OF_VERSION, SourceName, SourceTable},
+};
+use minipod_proto::{
+    Kind, Phase, Resource, releases,
+    v1::{ConfigMap, Object, ObjectMeta, OwnerReference, Pod, Secret, object},
+};
+
+use super::{named::references_in, pins};
+use crate::{
+    ClusterView, ControllerPlan, MetadataChange, PlannedWrite, SharedObject,
+    owner::{StoredDocument, hash_for_name, reference_to},
+    pods,
+};
+
+const SUFFIX_LENGTH: usize = 10;
+
+/// The state of one copy that a ReplicaSet names.
+enum CopyState {
+    Stored(SharedObject),
+    /// The copy does not exist, and this source is still in the recorded version.
+    Due(SharedObject),
+    /// The copy does not exist, and the recorded version is gone. This is the present source.
+    Lost(Option<SharedObject>),
+    /// The source was absent at the release, or this server cannot decrypt the copy.
+    Untouchable,
+}
+
+/// The copies that a ReplicaSet names. It is empty without a guarded Deployment.
+pub(crate) struct CopiesOfSet<'a> {
+    set: &'a StoredDocument,
+    /// Whether new pods get the copies. After the removal of the guard, only the earlier pods need them.
+    is_guarded: bool,
+    /// Each source with the name of its copy.
+    copies: Vec<(SourceName, String, CopyState)>,
+}
+
+impl<'a> CopiesOfSet<'a> {
+    pub fn of(set: &'a StoredDocument, view: &dyn ClusterView) -> CopiesOfSet<'a> {
+        let mut copies = Vec::new();
+        for (source, suffix) in SourceTable::copies_of(set.meta()).0 {
+            let name = source.copy_name(&suffix);
+            let key = set.key_of(&name);
+            let state = match (view.get(source.kind, &key), view.get(source.kind, &set.key_of(&source.name))) {
+                (Some(copy), _) => CopyState::Stored(copy),
+                _ if suffix == ABSENT || is_locked(&source, &key, view) => CopyState::Untouchable,
+                (None, Some(original)) if suffix_for(&original) == suffix => CopyState::Due(original),
+                (None, original) => CopyState::Lost(original),
+            };
+            copies.push((source, name, state));
+        }
+        let owner = set.meta().controller().filter(|_| !copies.is_empty());
+        let deployment = owner.and_then(|owner| view.get(Kind::Deployment, &set.key_of(&owner.name)));
+        let is_guarded = deployment.is_none_or(|deployment| releases::is_guarded(deployment.meta()));
+        CopiesOfSet { set, is_guarded, copies }
+    }
+
+    /// Whether new pods must wait for a copy.
+    pub fn lacks_one(&self) -> bool {
+        self.is_guarded && self.copies.iter().any(|(.., state)| matches!(state, CopyState::Due(_)))
+    }
+
+    /// A new pod of the ReplicaSet, with the names of the copies and the pinned images. For a lost copy it names the
+    /// source, because a pod with newer content is better than no pod.
+    pub fn new_pod(&self, plan: &mut ControllerPlan) -> Option<Pod> {
+        let mut pod = pods::from_template(self.set, self.set.template(), plan)?;
+        for (kind, name, _) in references_in(pod.spec_mut()) {
+            let found = self.copies.binary_search_by(|(source, ..)| (source.kind, &source.name).cmp(&(kind, &*name)));
+            if let Some((_, copy, state)) = found.ok().map(|index| &self.copies[index])
+                && self.is_guarded
+                && !matches!(state, CopyState::Lost(_))
+            {
+                name.clone_from(copy);
+            }
+        }
+        pins::pin(pod.spec_mut(), self.set.meta());
+        Some(pod)
+    }
+
+    /// Plans the missing copies, and makes the ReplicaSet an owner of the others. `owned` has its pods.
+    pub fn provide(&self, owned: &[SharedObject], plan: &mut ControllerPlan) {
+        if self.set.is_terminating() {
+            return;
+        }
+        let owner =
+            || OwnerReference { controller: None, block_owner_deletion: None, ..reference_to(&self.set.object) };
+        for (source, name, state) in &self.copies {
+            match state {
+                CopyState::Stored(copy) => {
+                    let is_owned = copy.meta().owner_references.iter().any(|owner| owner.uid == self.set.meta().uid);
+                    if !is_owned && source_of_copy(copy).as_ref() == Some(source) {
+                        plan.change(copy, MetadataChange::AddOwner(owner()));
+                    }
+                }
+                CopyState::Due(original)
+                    if self.is_guarded || unready_users(source.kind, name, owned).next().is_some() =>
+                {
+                    plan.writes.extend(creation(original, name, owner()));
+                }
+                // A running pod keeps its files. It needs the copy again only to start a container.
+                CopyState::Lost(Some(original)) if unready_users(source.kind, name, owned).next().is_some() => {
+                    let message = format!("the copy {name} was deleted, so it gets the present content of {source}");
+                    plan.warning = Some(("CopyLost", message));
+                    plan.writes.extend(creation(original, name, owner()));
+                }
+                CopyState::Due(_) | CopyState::Lost(_) | CopyState::Untouchable => {}
+            }
+        }
+    }
+
+    /// Deletes the pods from before the guard that a changed source has reached, once they are not ready. Their
+    /// successors get the copies.
+    pub fn replace_harmed(&self, owned: &[SharedObject], view: &dyn ClusterView, plan: &mut ControllerPlan) {
+        let mut harmed = BTreeMap::new();
+        for (source, name, state) in self.copies.iter().filter(|_| self.is_guarded) {
+            let CopyState::Stored(copy) = state else { continue };
+            let has_run = |pod: &&Object| pod.as_pod().is_some_and(|pod| pod.phase() == Phase::Running);
+            let followers: Vec<&Object> = unready_users(source.kind, &source.name, owned).filter(has_run).collect();
+            let original = view.get(source.kind, &self.set.key_of(&source.name)).filter(|_| !followers.is_empty());
+            let suffix = name.rsplit('-').next().unwrap_or_default();
+            if original.is_some_and(|original| !has_content_of(copy, suffix, &original)) {
+                harmed.extend(followers.into_iter().map(|pod| (&pod.meta().name, pod)));
+            }
+        }
+        plan.delete_pods(harmed.into_values(), "it follows a ConfigMap or a Secret of a later revision");
+    }
+}
+
+/// The pods that name this object and are not ready.
+fn unready_users<'a>(kind: Kind, name: &str, owned: &'a [SharedObject]) -> impl Iterator<Item = &'a Object> {
+    let unready = pods::pods(owned).filter(|(_, pod)| pods::is_active(pod) && !pods::is_ready(pod));
+    unready.filter(move |(_, pod)| names(pod, kind, name)).map(|(object, _)| object)
+}
+
+fn names(pod: &Pod, kind: Kind, name: &str) -> bool {
+    let mut spec = pod.spec().clone();
+    references_in(&mut spec).iter().any(|(named_kind, named, _)| *named_kind == kind && named.as_str() == name)
+}
+
+/// A copy has no label, annotation or type of its source, because other programs find their objects by these.
+fn creation(original: &Object, name: &str, owner: OwnerReference) -> Option<PlannedWrite> {
+    let annotations = [(COPY_OF, original.meta().name.clone()), (COPY_OF_VERSION, version_of(original))];
+    let metadata = Some(ObjectMeta {
+        namespace: original.meta().namespace.clone(),
+        name: name.to_owned(),
+        annotations: annotations.map(|(key, value)| (key.to_owned(), value)).into(),
+        owner_references: vec![owner],
+        ..ObjectMeta::default()
+    });
+    let copy = match original.kind.as_ref().filter(|_| !is_token(original))? {
+        object::Kind::ConfigMap(map) => {
+            Object::from(ConfigMap { metadata, immutable: Some(true), ..ConfigMap::clone(map) })
+        }
+        object::Kind::Secret(secret) => {
+            Object::from(Secret { metadata, immutable: Some(true), r#type: "Opaque".into(), ..Secret::clone(secret) })
+        }
+        _ => return None,
+    };
+    Some(PlannedWrite::Create(copy))
+}
+
+/// A token Secret gets no copy: the API server fills it, and its token ends with it.
+pub(super) fn is_token(source: &Object) -> bool {
+    matches!(&source.kind, Some(object::Kind::Secret(secret)) if secret.r#type == TOKEN_SECRET)
+}
+
+pub(super) fn is_locked(source: &SourceName, key: &str, view: &dyn ClusterView) -> bool {
+    source.kind == Kind::Secret && view.is_locked_secret(key)
+}
+
+fn version_of(original: &Object) -> String {
+    format!("{}/{}", original.meta().uid, original.meta().resource_version)
+}
+
+/// The end of the name of a copy that is made now.
+pub(super) fn suffix_for(original: &Object) -> String {
+    hash_for_name(&version_of(original), SUFFIX_LENGTH)
+}
+
+/// The source of a copy. A user's duplicate of a copy has its annotations too, but another name.
+pub(super) fn source_of_copy(object: &Object) -> Option<SourceName> {
+    let source = SourceName::of_copy(object)?;
+    let (_, suffix) = object.meta().name.rsplit_once('-')?;
+    (suffix.len() == SUFFIX_LENGTH && source.copy_name(suffix) == object.meta().name).then_some(source)
+}
+
+fn is_made_from(copy: &Object, original: &Object) -> bool {
+    let version = copy.meta().annotations.get(COPY_OF_VERSION).and_then(|version| version.split_once('/'));
+    version.is_some_and(|(uid, _)| uid == original.meta().uid)
+}
+
+/// Whether a copy proves that the revisions with its suffix have the present content of the source. The replacement of
+/// a lost copy does not, because their pods have started with another content.
+pub(super) fn has_content_of(copy: &Object, suffix: &str, original: &Object) -> bool {
+    let version = copy.meta().annotations.get(COPY_OF_VERSION);
+    version.is_some_and(|version| hash_for_name(version, SUFFIX_LENGTH) == suffix)
+        && match (&copy.kind, &original.kind) {
+            (Some(object::Kind::ConfigMap(kept)), Some(object::Kind::ConfigMap(present))) => {
+                kept.data == present.data && kept.binary_data == present.binary_data
+            }
+            (Some(object::Kind::Secret(kept)), Some(object::Kind::Secret(present))) => {
+                kept.data == present.data && is_made_from(copy, original)
+            }
+            _ => false,
+        }
+}
+
+/// Whether an object is the copy of a Secret that was deleted, even if another Secret has got its name.
+pub(crate) fn has_lost_its_secret(object: &Object, view: &dyn ClusterView) -> bool {
+    let Some(source) = source_of_copy(object).filter(|source| source.kind == Kind::Secret) else { return false };
+    let key = format!("{}/{}", object.meta().namespace, source.name);
+    view.get(Kind::Secret, &key).map_or_else(|| !view.is_locked_secret(&key), |secret| !is_made_from(object, &secret))
+}

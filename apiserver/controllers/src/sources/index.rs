@@ -1,0 +1,80 @@
+//! Finds the objects that need a new plan after a change of a ConfigMap, a Secret or a loaded image.
+
+use std::collections::{BTreeSet, HashMap};
+
+use minipod_api_types::release_sources::SourceTable;
+use minipod_cluster_images::object_name;
+use minipod_proto::{Kind, Resource, releases, templates, v1::Object};
+
+use super::{copies::source_of_copy, named::sources_of, pins::loadable_images};
+use crate::ControllerTask;
+
+type ObjectKey = (Kind, String);
+
+/// The inputs of guarded Deployments, of their ReplicaSets, and of the copies of Secrets. It is empty without those.
+#[derive(Default)]
+pub(crate) struct SourceIndex {
+    tasks: HashMap<ObjectKey, BTreeSet<ControllerTask>>,
+    inputs: HashMap<ControllerTask, Vec<ObjectKey>>,
+}
+
+impl SourceIndex {
+    /// Notes a change of an object, and returns the tasks that follow from it.
+    pub fn after(
+        &mut self,
+        kind: Kind,
+        before: Option<&Object>,
+        after: Option<&Object>,
+        has_new_spec: bool,
+    ) -> Vec<ControllerTask> {
+        let Some(object) = after.or(before) else { return Vec::new() };
+        let [old, new] = [before, after].map(|state| state.map(|state| &state.meta().annotations));
+        if matches!(kind, Kind::Deployment | Kind::ReplicaSet | Kind::Secret) && (has_new_spec || old != new) {
+            let task = if kind == Kind::Secret { ControllerTask::Collect } else { ControllerTask::Control };
+            self.set(task(kind, object.key()), after.map(|object| inputs_of(kind, object)).unwrap_or_default());
+        }
+        if self.tasks.is_empty() || !matches!(kind, Kind::ConfigMap | Kind::Secret | Kind::ClusterImage) {
+            return Vec::new();
+        }
+        // A Deployment compares its sources with their copies.
+        let sources = before.into_iter().chain(after).filter_map(source_of_copy);
+        let keys = sources.map(|source| format!("{}/{}", object.meta().namespace, source.name)).chain([object.key()]);
+        keys.filter_map(|key| self.tasks.get(&(kind, key))).flatten().cloned().collect()
+    }
+
+    fn set(&mut self, task: ControllerTask, inputs: Vec<ObjectKey>) {
+        for input in self.inputs.remove(&task).unwrap_or_default() {
+            if self.tasks.get_mut(&input).is_some_and(|tasks| tasks.remove(&task) && tasks.is_empty()) {
+                self.tasks.remove(&input);
+            }
+        }
+        for input in &inputs {
+            self.tasks.entry(input.clone()).or_default().insert(task.clone());
+        }
+        if !inputs.is_empty() {
+            self.inputs.insert(task, inputs);
+        }
+    }
+}
+
+fn inputs_of(kind: Kind, object: &Object) -> Vec<ObjectKey> {
+    let meta = object.meta();
+    let neighbour = |kind: Kind, name: &str| (kind, format!("{}/{name}", meta.namespace));
+    let mut inputs = Vec::new();
+    match kind {
+        Kind::Secret => inputs.extend(source_of_copy(object).map(|source| neighbour(kind, &source.name))),
+        Kind::ReplicaSet => {
+            for (source, suffix) in SourceTable::copies_of(meta).0 {
+                inputs.extend([&source.name, &source.copy_name(&suffix)].map(|name| neighbour(source.kind, name)));
+            }
+        }
+        _ => {
+            if let Some(mut pod) = releases::is_guarded(meta).then(|| templates::pod_of(object)).flatten() {
+                inputs
+                    .extend(sources_of(meta, pod.spec_mut()).keys().map(|source| neighbour(source.kind, &source.name)));
+                inputs.extend(loadable_images(pod.spec()).iter().map(|image| (Kind::ClusterImage, object_name(image))));
+            }
+        }
+    }
+    inputs
+}

@@ -1,0 +1,67 @@
+//! Lets a release wait until its Deployment and its sources have stopped changing. One `apply` writes them one after
+//! the other, and no pod should get a state in between.
+
+use minipod_api_types::release_sources::CONDITION;
+use minipod_proto::v1::Time;
+
+use super::wanted::WantedSources;
+use crate::{
+    Conditions, ControllerPlan, PlanContext,
+    owner::{self, StoredDocument},
+};
+
+/// The pause after a change of the Deployment. Only its own Secret usually follows it, and each release waits this long.
+const SHORT_PAUSE_MS: i64 = 300;
+/// The pause after a change of sources alone, or while one is missing. helm writes Services and roles in between.
+const LONG_PAUSE_MS: i64 = 2_000;
+/// A source that changes all the time must not hold up the Deployment for ever.
+const LONGEST_WAIT_S: i64 = 10;
+
+impl WantedSources {
+    /// Whether a release that is about to begin must wait. Then the plan writes only the condition, so the rest of the
+    /// status still describes the earlier generation. `is_first` says that the Deployment has no ReplicaSet.
+    pub fn waits_for_quiet(
+        &self,
+        deployment: &StoredDocument,
+        is_first: bool,
+        context: &PlanContext,
+        plan: &mut ControllerPlan,
+    ) -> bool {
+        if self.versions.0.is_empty() || (is_first && !self.versions.0.values().any(String::is_empty)) {
+            return false;
+        }
+        let mut status = deployment.status_json().clone();
+        let mut conditions = Conditions::of(&status, context.now, Some("lastUpdateTime"));
+        let (versions, generation) = (self.versions.to_string(), deployment.meta().generation);
+        let has_new_generation = status["observedGeneration"] != generation;
+        if conditions.message(CONDITION) == versions && !has_new_generation {
+            return false;
+        }
+        let condition = conditions.get(CONDITION);
+        let since = owner::time(&condition["lastTransitionTime"]).filter(|_| condition["status"] == "False");
+        if since.is_some_and(|since| context.is_ahead(since) || context.is_past(since.plus_seconds(LONGEST_WAIT_S))) {
+            return false;
+        }
+        // The times of a condition have whole seconds, so the message has the end of the pause.
+        let start = format!("{versions} generation={generation} untilMs=");
+        let stored_ms = conditions.message(CONDITION).strip_prefix(&start).and_then(|end| end.parse::<i64>().ok());
+        let now_ms = context.now.unix_ms();
+        let pause_ms = if has_new_generation && !self.lacks_needed_one { SHORT_PAUSE_MS } else { LONG_PAUSE_MS };
+        let until_ms = stored_ms.unwrap_or(now_ms + pause_ms);
+        if until_ms > now_ms + LONG_PAUSE_MS || context.has_come(Time::from_unix_ms(until_ms), plan) {
+            return false;
+        }
+        conditions.set(CONDITION, "False", "AwaitsFurtherChanges", &format!("{start}{until_ms}"));
+        status["conditions"] = conditions.into_json();
+        deployment.set_status(status, plan);
+        true
+    }
+
+    /// Says which versions of the sources the rest of the status describes.
+    pub fn note_observed(&self, conditions: &mut Conditions) {
+        match self.versions.0.is_empty() {
+            true => conditions.remove(CONDITION),
+            false => conditions.set(CONDITION, "True", "Observed", &self.versions.to_string()),
+        }
+    }
+}
