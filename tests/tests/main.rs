@@ -23,6 +23,7 @@ mod nfs;
 mod no_nodes;
 mod node_pages;
 mod recovery;
+mod releases;
 mod replicas;
 mod resize;
 mod schedule_e2e;

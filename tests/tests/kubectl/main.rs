@@ -221,3 +221,9 @@ async fn commands_wake_the_stopped_apps_that_they_need() {
 async fn helm_releases_a_sidecar() {
     Shell::start().await.play(include_str!("sidecar-chart.txt"));
 }
+
+#[tokio::test]
+#[ignore = "needs the programs that `cargo xtask judge` installs"]
+async fn helm_sees_the_verdict_of_a_guarded_release() {
+    Shell::start().await.play(include_str!("release-chart.txt"));
+}

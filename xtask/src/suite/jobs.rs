@@ -55,6 +55,7 @@ const LONG: &[(&str, &str)] = &[
     ("tests", "clocks::every_jump"),
     ("tests", "compose::first_hour::"),
     ("tests", "gateway::browser::"),
+    ("tests", "releases::long::"),
     ("tests install", "troubles::three_api_servers"),
 ];
 

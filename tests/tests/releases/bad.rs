@@ -1,0 +1,101 @@
+//! Ten kinds of bad release. Each has its own app, and all are released at the same time.
+
+use minipod_proto::Kind;
+use minipod_proto::releases::ReleasePhase;
+use minipod_proto::v1::Pod;
+use minipod_tests::cluster::{Cluster, text};
+use serde_json::json;
+
+use super::app::{ANSWER, App, BUSYBOX, names};
+use super::visitor::Visitor;
+
+/// The names of the apps, each with a part of the cause of its failure. The first three fail within seconds.
+pub const KINDS: [(&str, &str); 10] = [
+    ("wrong-config", "exit"),
+    ("no-probe", "exit"),
+    ("no-image", "ErrImageNeverPull"),
+    ("never-ready", "not ready"),
+    ("memory", "memory"),
+    ("refused", "absent-class"),
+    ("no-room", "cpu"),
+    ("no-key", "absent-key"),
+    ("no-program", "absent-program"),
+    ("init-fails", "exit"),
+];
+
+/// An app that runs its first version under requests.
+pub struct BadRelease {
+    pub app: App,
+    cause: &'static str,
+    first_pods: Vec<Pod>,
+    visitor: Visitor,
+}
+
+impl BadRelease {
+    pub async fn prepare(cluster: &Cluster, kinds: &[(&'static str, &'static str)]) -> Vec<BadRelease> {
+        let mut apps = Vec::new();
+        for (name, cause) in kinds {
+            apps.push((App::create(cluster, name, BUSYBOX).await, *cause));
+        }
+        let mut all = Vec::new();
+        for (app, cause) in apps {
+            app.until_phase(ReleasePhase::Released).await;
+            let first_pods = app.until_three_pods().await;
+            let visitor = Visitor::start(super::address_of(cluster, &app), ANSWER);
+            all.push(BadRelease { app, cause, first_pods, visitor });
+        }
+        all
+    }
+
+    pub async fn begin(&self) {
+        let mut spec = json!({"template": {"spec": self.app.pod_spec}});
+        let pod = &mut spec["template"]["spec"];
+        let web = &mut pod["containers"][0];
+        match self.app.name {
+            "wrong-config" => return self.app.patch(Kind::ConfigMap, &json!({"data": {"GREETING": "wrong"}})).await,
+            "no-probe" => {
+                web["command"] = json!(["sh", "-c", "sleep 2; exit 1"]);
+                web.as_object_mut().expect("a container").remove("readinessProbe");
+            }
+            "no-image" => web["image"] = json!("minipod.local/absent"),
+            "never-ready" => {
+                web["readinessProbe"]["httpGet"]["port"] = json!(8081);
+                spec["progressDeadlineSeconds"] = json!(15);
+            }
+            "memory" => {
+                web["command"] = json!(["tail", "/dev/zero"]);
+                web["resources"] = json!({"limits": {"memory": "16Mi"}});
+            }
+            "refused" => pod["priorityClassName"] = json!("absent-class"),
+            "no-room" => web["resources"] = json!({"requests": {"cpu": "100"}}),
+            "no-key" => {
+                let key = json!({"secretKeyRef": {"name": "no-key", "key": "absent-key"}});
+                web["env"] = json!([{"name": "PASSWORD", "valueFrom": key}]);
+            }
+            "no-program" => web["command"] = json!(["absent-program"]),
+            "init-fails" => {
+                let migration =
+                    json!({"name": "init", "image": BUSYBOX, "imagePullPolicy": "Never", "command": ["false"]});
+                pod["initContainers"] = json!([migration]);
+            }
+            other => panic!("{other} is no kind of bad release"),
+        }
+        self.app.patch(Kind::Deployment, &json!({"spec": spec})).await;
+    }
+
+    /// Checks that the release has failed for its cause, and that the first pods have served all the time.
+    pub async fn assert_goes_back(self, cluster: &Cluster) -> App {
+        let BadRelease { app, cause, first_pods, visitor } = self;
+        let status = cluster.minictl(&["rollout", "status", &app.argument(), "--timeout=170s"]);
+        let said = text(&status.stderr);
+        assert!(!status.status.success() && said.contains("is not rolled out: "), "{}: {said}", app.name);
+        let verdict = app.until_phase(ReleasePhase::RolledBack).await;
+        assert!(verdict.cause.contains(cause), "{}: {}", app.name, verdict.cause);
+        assert_eq!(names(&app.until_three_pods().await), names(&first_pods));
+        // A pod without a readiness probe gets connections as soon as it runs.
+        if app.name != "no-probe" {
+            visitor.assert_only_got(ANSWER, app.name);
+        }
+        app
+    }
+}

@@ -1,0 +1,66 @@
+//! All kinds of bad release, also with an API server that is killed. These tests wait for deadlines.
+
+use minipod_proto::Kind;
+use minipod_proto::releases::{ReleasePhase, ReleaseVerdict};
+use minipod_tests::cluster::Cluster;
+use minipod_tests::wait;
+use serde_json::json;
+
+use super::app::{App, BUSYBOX};
+use super::bad::{BadRelease, KINDS};
+use super::visitor::fetch;
+
+const NODES: [(&str, &str); 2] = [("a", "2Gi"), ("b", "2Gi")];
+
+#[tokio::test(flavor = "multi_thread")]
+async fn ten_kinds_of_bad_release_go_back() {
+    let cluster = Cluster::start(&NODES).await;
+    let releases = BadRelease::prepare(&cluster, &KINDS).await;
+    for release in &releases {
+        release.begin().await;
+    }
+    for release in releases {
+        release.assert_goes_back(&cluster).await;
+    }
+    cluster.local.stop().expect("taken down");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn releases_end_alike_if_the_api_server_is_killed_at_each_step() {
+    let mut cluster = Cluster::start(&NODES).await;
+    let good = App::create(&cluster, "good", BUSYBOX).await;
+    // One release at a time, so that no step of it passes while the server is killed for another one.
+    for release in BadRelease::prepare(&cluster, &KINDS).await {
+        release.begin().await;
+        kill_at_each_step(&mut cluster, &release.app, |verdict| verdict.phase == ReleasePhase::RolledBack).await;
+        release.assert_goes_back(&cluster).await;
+    }
+
+    let first = good.until_phase(ReleasePhase::Released).await.set;
+    good.patch(Kind::ConfigMap, &json!({"data": {"GREETING": "welcome"}})).await;
+    let has_ended = |verdict: &ReleaseVerdict| verdict.set != first && verdict.phase == ReleasePhase::Released;
+    kill_at_each_step(&mut cluster, &good, has_ended).await;
+    good.until_three_pods().await;
+    wait::until_true("the new answer", || fetch(super::address_of(&cluster, &good)) == "welcome first").await;
+    cluster.local.stop().expect("taken down");
+}
+
+/// Kills the API server at once, and again whenever the Deployment shows another phase or other numbers of pods.
+async fn kill_at_each_step(cluster: &mut Cluster, app: &App, has_ended: impl Fn(&ReleaseVerdict) -> bool) {
+    let mut last = None;
+    loop {
+        let step = wait::until(&format!("the next step of {}", app.name), async || {
+            let deployment = app.deployment().await;
+            let (verdict, json) = (ReleaseVerdict::of(deployment.meta()).expect("a verdict"), deployment.to_json());
+            let step = (verdict, ["replicas", "updatedReplicas"].map(|count| json["status"][count].as_i64()));
+            if last.as_ref() == Some(&step) { Err(json.to_string()) } else { Ok(step) }
+        })
+        .await;
+        cluster.local.restart("apiserver").expect("started again");
+        if has_ended(&step.0) {
+            app.deployment().await;
+            return;
+        }
+        last = Some(step);
+    }
+}

@@ -1,0 +1,125 @@
+//! Guarded releases of Deployments in whole clusters. The apps of a test share one cluster, and are released side by
+//! side.
+
+mod app;
+mod bad;
+mod long;
+mod visitor;
+
+use std::net::SocketAddr;
+use std::process::Command;
+
+use minipod_proto::releases::ReleasePhase;
+use minipod_proto::{Kind, Resource};
+use minipod_tests::cluster::{Cluster, image, text};
+use minipod_tests::wait;
+use serde_json::json;
+
+use self::app::{ANSWER, App, names};
+use self::bad::{BadRelease, KINDS};
+use self::visitor::fetch;
+use crate::manual::shell::Shell;
+
+const PAGE: &str = include_str!("../../../docs/releases.md");
+
+fn address_of(cluster: &Cluster, app: &App) -> SocketAddr {
+    (cluster.local.names().node_ip(0), app.node_port).into()
+}
+
+/// The standard output of a minictl that must succeed.
+fn output_of(cluster: &Cluster, arguments: &[&str]) -> String {
+    let output = cluster.minictl(arguments);
+    assert!(output.status.success(), "minictl {arguments:?}: {}", text(&output.stderr));
+    text(&output.stdout)
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn bad_releases_go_back_and_old_pods_keep_their_sources() {
+    let cluster = Cluster::start(&[("a", "2Gi")]).await;
+    let shell = Shell::new(&cluster);
+    let reader = std::thread::spawn(move || follow_the_page(&shell));
+    output_of(&cluster, &["image", "load", &image("busybox").to_string_lossy(), "--name=minipod.local/app:1"]);
+    let loaded = App::create(&cluster, "loaded", "minipod.local/app:1").await;
+
+    let releases = BadRelease::prepare(&cluster, &KINDS[..3]).await;
+    let mut apps = Vec::new();
+    for release in &releases {
+        release.begin().await;
+    }
+    for release in releases {
+        apps.push(release.assert_goes_back(&cluster).await);
+    }
+    tokio::join!(old_pods_keep_the_old_content(&cluster, &apps[0]), old_pods_keep_the_old_image(&cluster, &loaded));
+
+    let report = minictl::check::run(cluster.client()).await.expect("a report").to_string();
+    assert!(report.contains("deployment default/no-probe has other pods than its spec says"), "{report}");
+    reader.join().expect("the commands of the page work");
+    cluster.local.stop().expect("taken down");
+}
+
+/// Runs the first block of the page. A comment has a part of its command's output, and says if the command fails.
+fn follow_the_page(shell: &Shell) {
+    let mut promises = 0;
+    for line in PAGE.split("```").nth(1).expect("a block").trim_start_matches("sh\n").lines() {
+        let (command, comment) = line.split_once(" # ").unwrap_or((line, ""));
+        let (printed, promise) = match comment.strip_prefix("fails: ") {
+            Some(promise) => (shell.run(command).expect_err(command), promise),
+            None => (shell.output_of(command), comment),
+        };
+        assert!(printed.contains(promise), "{line}: {printed}");
+        promises += usize::from(!promise.is_empty());
+    }
+    assert_eq!(promises, 4);
+}
+
+/// The ConfigMap of this app is wrong.
+async fn old_pods_keep_the_old_content(cluster: &Cluster, app: &App) {
+    let failed = app.until_phase(ReleasePhase::RolledBack).await.set;
+    app.patch(Kind::Secret, &json!({"stringData": {"word": "second"}})).await;
+    let status = cluster.minictl(&["rollout", "status", &app.argument()]);
+    assert!(text(&status.stderr).contains("| cannot read the greeting"), "{status:?}");
+    assert_ne!(app.until_phase(ReleasePhase::RolledBack).await.set, failed);
+    let why = output_of(cluster, &["why", &app.argument()]);
+    assert!(why.contains("3 of its pods still use an old content of Secret/wrong-config"), "{why}");
+    let undone = text(&cluster.minictl(&["rollout", "undo", &app.argument()]).stderr);
+    assert!(undone.contains("the earlier content of ConfigMap/wrong-config is in ConfigMap/wrong-config-"), "{undone}");
+
+    let pods = app.until_three_pods().await;
+    cluster.exec(pods[0].name(), "web", &["kill", "1"]).await.expect("a signal");
+    wait::until("a restart of the container", async || {
+        let pod = cluster.pod(pods[0].name()).await?;
+        let web = &pod.status().container_statuses[0];
+        if web.restart_count == 1 && web.ready { Ok(()) } else { Err(format!("{web:?}")) }
+    })
+    .await;
+    cluster.delete(pods[1].name()).await;
+    for pod in app.until_three_pods().await {
+        assert_eq!(cluster.exec(pod.name(), "web", &["cat", "/tmp/index.html"]).await.expect("a file").trim(), ANSWER);
+    }
+
+    app.patch(Kind::ConfigMap, &json!({"data": {"GREETING": "welcome"}})).await;
+    output_of(cluster, &["rollout", "status", &app.argument()]);
+    app.until_three_pods().await;
+    assert_eq!(fetch(address_of(cluster, app)), "welcome second");
+
+    output_of(cluster, &["delete", "secret", app.name]);
+    let has_copies = || output_of(cluster, &["get", "secrets", "-o", "name"]).contains(app.name);
+    wait::until_true("the end of the Secret's copies", || !has_copies()).await;
+}
+
+async fn old_pods_keep_the_old_image(cluster: &Cluster, app: &App) {
+    let released = app.until_phase(ReleasePhase::Released).await;
+    let before = app.until_three_pods().await;
+    let dir = tempfile::tempdir().expect("a directory");
+    let without_programs = dir.path().join("root.tar");
+    let mut tar = Command::new("tar");
+    tar.arg("-cf").arg(&without_programs).args(["-C", env!("CARGO_MANIFEST_DIR"), "Cargo.toml"]);
+    assert!(tar.status().expect("tar starts").success());
+    output_of(cluster, &["image", "load", &without_programs.to_string_lossy(), "--name=minipod.local/app:1"]);
+    output_of(cluster, &["rollout", "restart", &app.argument()]);
+    assert_eq!(app.until_phase(ReleasePhase::RolledBack).await.stable, released.set);
+    assert_eq!(names(&app.until_three_pods().await), names(&before));
+    // The successor runs only if it gets the first image.
+    cluster.delete(before[0].name()).await;
+    app.until_three_pods().await;
+}
