@@ -71,3 +71,43 @@ pub fn take_last_good(created: &mut [Object], saved: &[Object]) {
         }
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::super::cleaning::tests::saved;
+    use super::*;
+
+    fn named(name: &str, kind: Kind, annotations: &str, fields: &str) -> Object {
+        let mut object = saved(kind, &format!("annotations: {{{annotations}}}"), fields);
+        name.clone_into(&mut object.meta_mut().expect("metadata").name);
+        object
+    }
+
+    #[test]
+    fn only_a_release_that_has_gone_back_is_restored_as_its_last_good_revision() {
+        let spec = |label: &str| format!("spec: {{template: {{metadata: {{labels: {{version: {label}}}}}}}}}");
+        for (phase, want, unwanted) in [("RolledBack", "good", "wrong"), ("Held", "wrong", "good")] {
+            let guard = format!(
+                "minipod.dev/release: Guarded, minipod.dev/release-enforced: 'true', \
+                 minipod.dev/release-record: '{{\"phase\": \"{phase}\", \"set\": \"a-2\", \"stable\": \"a-1\"}}'"
+            );
+            let backup = [
+                named("a", Kind::Deployment, &guard, &spec("wrong")),
+                named("m", Kind::ConfigMap, "", "data: {a: wrong}"),
+                named("m-old", Kind::ConfigMap, "", "data: {a: good}"),
+                named(
+                    "a-1",
+                    Kind::ReplicaSet,
+                    "minipod.dev/sources: ConfigMap/m=old",
+                    &spec("good, pod-template-hash: h"),
+                ),
+                named("a-2", Kind::ReplicaSet, "minipod.dev/sources: ConfigMap/m=new", &spec("wrong")),
+            ];
+            let mut created = backup[..2].to_vec();
+            take_last_good(&mut created, &backup);
+            for text in created.iter().map(|object| object.to_json().to_string()) {
+                assert!(text.contains(want) && !text.contains(unwanted) && !text.contains(HASH), "{phase}: {text}");
+            }
+        }
+    }
+}
