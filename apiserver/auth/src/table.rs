@@ -83,7 +83,8 @@ pub const METRICS: &str = "metrics.k8s.io";
 /// Whether the call at this path can last as long as its caller likes.
 #[must_use]
 pub fn is_long(path: &str) -> bool {
-    const CALLS: [&str; 15] = [
+    const CALLS: [&str; 16] = [
+        "RestoreImages",
         "Read",
         "ReadBackup",
         "Watch",
@@ -276,6 +277,9 @@ pub fn needs(path: &str) -> Option<Needs> {
                 Ok(vec![Right { subresource: "accept", name: node, ..own("update", "nodes") }])
             }),
             "ClusterImages/Load" | "Images/Load" | "Images/Pull" => Rights(|_| Ok(vec![own("create", "images")])),
+            "ImageRecovery/RestoreImages" => {
+                Rights(|_| Ok(vec![own("get", "clusterbackups"), own("create", "images")]))
+            }
             "Images/List" => Rights(|_| Ok(vec![own("list", "images")])),
             "Images/Save" => Rights(|_| Ok(vec![own("get", "images")])),
             "Images/Prune" | "Images/Remove" => Rights(|_| Ok(vec![own("delete", "images")])),

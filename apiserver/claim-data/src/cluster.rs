@@ -7,6 +7,7 @@ use std::{
 };
 
 use minipod_apiserver_cache::Cache;
+use minipod_apiserver_images::ImageKeepers;
 use minipod_apiserver_members::cluster_keys::Keeper;
 use minipod_apiserver_storage::{CommitOutcome, Guard, KeyWrite, error::ApiError, keys, planted};
 use minipod_apiserver_tunnels::{Tunnels, sessions::Sessions};
@@ -87,6 +88,10 @@ impl Cluster {
 
     pub(crate) fn cache(&self) -> &Cache {
         &self.chain.registry.cache
+    }
+
+    pub(crate) fn image_keepers(&self) -> ImageKeepers {
+        ImageKeepers { registry: Arc::clone(&self.chain.registry), tunnels: Arc::clone(&self.tunnels) }
     }
 
     pub(crate) fn now_ms(&self) -> i64 {

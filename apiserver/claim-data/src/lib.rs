@@ -10,7 +10,7 @@
 //!
 //! | module | what it does |
 //! |---|---|
-//! | [`service`], `care_service`, [`metrics`] | answer users |
+//! | [`service`], `care_service`, `image_recovery`, [`metrics`] | answer users |
 //! | [`runner`] | starts and ends the jobs |
 //! | `upkeep` | deletes spare copies, and creates the moves of drains and failovers |
 //! | `change` | a VolumeMove or a VolumeRestore: gives claims another node or content |
@@ -33,6 +33,7 @@ mod cluster;
 pub mod decide;
 mod destination;
 mod future_pods;
+mod image_recovery;
 mod lock;
 pub mod metrics;
 pub mod places;

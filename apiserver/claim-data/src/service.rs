@@ -40,7 +40,7 @@ fn check_namespace(request: &BackupName) -> Result<(), Status> {
     Ok(())
 }
 
-/// The services ClaimData and BackupCare.
+/// The services ClaimData, BackupCare and ImageRecovery.
 pub struct ClaimDataApi(pub Arc<Cluster>);
 
 impl ClaimDataApi {

@@ -38,13 +38,13 @@ use minipod_proto::{
         backup_care_server::BackupCareServer, claim_data_server::ClaimDataServer,
         cluster_images_server::ClusterImagesServer, cluster_keys_server::ClusterKeysServer,
         encryption_server::EncryptionServer, explaining_server::ExplainingServer, gateway_server::GatewayServer,
-        identities_server::IdentitiesServer, image_blobs_server::ImageBlobsServer, images_server::ImagesServer,
-        inspections_server::InspectionsServer, key_peers_server::KeyPeersServer, node_access_server::NodeAccessServer,
-        node_images_server::NodeImagesServer, node_pages_server::NodePagesServer,
-        node_volumes_server::NodeVolumesServer, pod_access_server::PodAccessServer, relays_server::RelaysServer,
-        scheduling_server::SchedulingServer, store_admin_server::StoreAdminServer, stores_server::StoresServer,
-        timelines_server::TimelinesServer, usage_server::UsageServer, versions_server::VersionsServer,
-        workloads_server::WorkloadsServer,
+        identities_server::IdentitiesServer, image_blobs_server::ImageBlobsServer,
+        image_recovery_server::ImageRecoveryServer, images_server::ImagesServer, inspections_server::InspectionsServer,
+        key_peers_server::KeyPeersServer, node_access_server::NodeAccessServer, node_images_server::NodeImagesServer,
+        node_pages_server::NodePagesServer, node_volumes_server::NodeVolumesServer, pod_access_server::PodAccessServer,
+        relays_server::RelaysServer, scheduling_server::SchedulingServer, store_admin_server::StoreAdminServer,
+        stores_server::StoresServer, timelines_server::TimelinesServer, usage_server::UsageServer,
+        versions_server::VersionsServer, workloads_server::WorkloadsServer,
     },
 };
 use tokio::sync::mpsc;
@@ -142,6 +142,7 @@ pub fn services(
     services.add_service(GatewayServer::new(gateway));
     services.add_service(NodePagesServer::new(NodePagesApi(Arc::clone(&parts.chain.access))));
     services.add_service(ClaimDataServer::new(ClaimDataApi(Arc::clone(&parts.claim_data))));
+    services.add_service(ImageRecoveryServer::new(ClaimDataApi(Arc::clone(&parts.claim_data))));
     services.add_service(BackupCareServer::new(ClaimDataApi(Arc::clone(&parts.claim_data))));
     services.add_service(WorkloadsServer::new(WorkloadsApi(registry())));
     services.add_service(EncryptionServer::new(EncryptionApi(registry())));

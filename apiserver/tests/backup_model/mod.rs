@@ -3,6 +3,7 @@
 //! depend on random keys, and so not the day on which the daily care reads a rotten one.
 
 mod disk;
+mod images;
 mod judge;
 mod nodes;
 mod stories;

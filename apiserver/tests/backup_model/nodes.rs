@@ -2,12 +2,18 @@
 
 use std::{fs, io::Cursor, sync::Arc, time::Duration};
 
-use futures_util::future::{BoxFuture, pending, ready};
+use futures_util::{
+    StreamExt,
+    future::{BoxFuture, pending, ready},
+    stream,
+};
 use minipod_api_types::ClusterView;
 use minipod_apiserver_claim_data::protect::{
     Attempt, ClaimsJob, LockedRepository, Origin, Setback, Shelf, WakeOutcome,
 };
+use minipod_apiserver_images::BlobStream;
 use minipod_backup::{ClaimCopy, Manifest, Repository, Tree};
+use minipod_cluster_images::ImageBlob;
 use minipod_proto::{
     Kind, Resource,
     claim_data::LastBackup,
@@ -216,6 +222,13 @@ impl Origin for ModelOrigin {
             return Box::pin(pending());
         }
         Box::pin(ready(job.claims.iter().map(|claim| self.save_claim(&job, claim)).collect()))
+    }
+
+    fn read_blob(&self, blob: &ImageBlob) -> BlobStream {
+        let mut state = self.world.state();
+        state.journal.push(blob.digest.clone());
+        let content = state.blobs.get(&blob.digest).cloned().map(Into::into);
+        stream::iter([content.ok_or_else(|| tonic::Status::unavailable("its keeper is silent"))]).boxed()
     }
 
     fn finish<'a>(&'a self, into: &'a LockedRepository, manifest: Manifest) -> BoxFuture<'a, Attempt<Manifest>> {

@@ -76,6 +76,8 @@ pub struct WorldState {
     /// The namespaces in which a backup hangs now.
     pub stuck: BTreeSet<String>,
     pub planted: Option<Planted>,
+    /// The content that the keepers of images give for each digest.
+    pub blobs: BTreeMap<String, Vec<u8>>,
 }
 
 impl ClusterView for World {

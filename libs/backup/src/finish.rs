@@ -16,6 +16,7 @@ use crate::{
         node::{Node, Type},
         snapshot::Snapshot,
     },
+    image_blobs::SavedBlobs,
     manifest::{ClaimCopy, FORMAT, MANIFEST_FILE, Manifest},
     reader::{Blobs, Reader},
     repository::Repository,
@@ -34,19 +35,24 @@ impl Repository {
         let finish = || {
             check_names(&files)?;
             let manifest = Manifest { first_sequence: None, ..manifest.clone() };
-            self.write_manifest(&Catalog::load(&self.files)?, manifest, None, files)
+            self.write_manifest(&Catalog::load(&self.files)?, manifest, None, files, Vec::new())
         };
         finish().context(format_args!("finish backup {}", manifest.name))
     }
 
     /// As [`Repository::finish`], for a backup that exists. It keeps its files, and its place among the backups.
     pub fn amend(&self, manifest: &Manifest) -> Result<Manifest, Error> {
+        self.amend_with_blobs(manifest, SavedBlobs::default())
+    }
+
+    /// As [`Repository::amend`], and the backup also gets these blobs. No prune may have run since they were saved.
+    pub fn amend_with_blobs(&self, manifest: &Manifest, blobs: SavedBlobs) -> Result<Manifest, Error> {
         let amend = || {
             let catalog = Catalog::load(&self.files)?;
             let old = catalog.visible(&manifest.name).filter(|old| old.is_readable());
             let old = old.ok_or_else(|| Error::new("the repository has no readable backup of this name"))?;
             let manifest = Manifest { first_sequence: Some(old.manifest.place()), ..manifest.clone() };
-            let written = self.write_manifest(&catalog, manifest, old.top, Vec::new());
+            let written = self.write_manifest(&catalog, manifest, old.top, Vec::new(), blobs.files);
             if written.as_ref().is_err_and(Error::is_damage) {
                 // The list of backups then shows that another try is of no use.
                 self.reassess(BTreeSet::new())?;
@@ -56,13 +62,14 @@ impl Repository {
         amend().context(format_args!("add to backup {}", manifest.name))
     }
 
-    /// The snapshot also gets the files of the directory `base`.
+    /// The snapshot also gets the files of the directory `base`, and those in `stored`, whose content is saved already.
     fn write_manifest(
         &self,
         catalog: &Catalog,
         mut manifest: Manifest,
         base: Option<Id>,
         mut files: Vec<NamedFile>,
+        stored: Vec<Node>,
     ) -> Result<Manifest, Error> {
         let reader = Reader::reliable(&self.files)?;
         let mut walk = Walk::new(&reader);
@@ -76,7 +83,7 @@ impl Repository {
         settle(&mut manifest, last.saturating_add(1), &faults);
         let json = manifest.encode()?;
         files.push((MANIFEST_FILE.to_owned(), Box::new(Cursor::new(json.clone()))));
-        let top = self.store_files(&reader, base, files)?;
+        let top = self.store_files(&reader, base, files, stored)?;
 
         // A fault may concern older backups too, and the new blobs may have healed some.
         let suspects = reader.suspects();
@@ -96,7 +103,13 @@ impl Repository {
     }
 
     /// Returns their directory.
-    fn store_files(&self, reader: &Reader, base: Option<Id>, files: Vec<NamedFile>) -> Result<Id, Error> {
+    fn store_files(
+        &self,
+        reader: &Reader,
+        base: Option<Id>,
+        files: Vec<NamedFile>,
+        stored: Vec<Node>,
+    ) -> Result<Id, Error> {
         let mut writer = Writer::new(self, &reader.index, Arc::default(), Arc::default());
         let mut nodes = BTreeMap::new();
         if let Some(base) = base {
@@ -105,6 +118,7 @@ impl Repository {
                 nodes.insert(node.name(), node);
             }
         }
+        nodes.extend(stored.into_iter().map(|node| (node.name(), node)));
         for (name, content) in files {
             let mut node = Node::private(&name, Type::File);
             writer.store_file(&mut node, Stream::new(content), format!("/{name}").as_bytes())?;

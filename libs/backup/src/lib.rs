@@ -15,6 +15,7 @@ mod files;
 mod finish;
 mod format;
 mod guard;
+mod image_blobs;
 mod index;
 mod keys;
 mod manifest;
@@ -27,8 +28,9 @@ mod task;
 
 pub use care::{mend::Verified, prune::Pruned};
 pub use error::Error;
+pub use image_blobs::{FoundBlobs, OpenBlob, SavedBlobs};
 pub use keys::{namespace_password, new_password};
-pub use manifest::{ClaimCopy, Manifest};
+pub use manifest::{ClaimCopy, MISSING_IMAGE, Manifest};
 pub use repository::{CLUSTER_REPOSITORY, Repository, namespace_repository};
 pub use save::{
     Saved, Tree,

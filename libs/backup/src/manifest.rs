@@ -9,6 +9,8 @@ use crate::error::{Context, Error};
 /// The name of the manifest in the last snapshot of a backup.
 pub(crate) const MANIFEST_FILE: &str = "manifest.json";
 pub(crate) const FORMAT: u32 = 1;
+/// A key of [`Manifest::missing`] that begins so goes on with the name of an image. No claim has a blank in its name.
+pub const MISSING_IMAGE: &str = "image ";
 
 /// The contents of a backup.
 #[derive(Clone, Debug, Default, Deserialize, PartialEq, Serialize)]
@@ -42,9 +44,9 @@ pub struct Manifest {
     /// For an amended backup, the `sequence` of its first manifest. That is its place among the backups.
     pub first_sequence: Option<u64>,
     /// The claims whose data the backup should have, but lacks. A backup of the cluster has `NAMESPACE/NAME` here, or
-    /// `NAMESPACE/` for a whole namespace. `left_out` has the reasons.
+    /// `NAMESPACE/` for a whole namespace, or [`MISSING_IMAGE`] and a name. `left_out` has the reasons.
     pub missing: Vec<String>,
-    /// In a backup of a namespace: the sentence of `left_out` for each claim of `missing`.
+    /// The sentence of `left_out` for each image of `missing`, and in a backup of a namespace for each claim.
     pub reasons: BTreeMap<String, String>,
     /// The backup lacks objects of kinds that its author may not list.
     pub lacks_kinds: bool,

@@ -10,7 +10,9 @@ use std::{
 
 use futures_util::future::BoxFuture;
 use minipod_apiserver_auth::table::Right;
+use minipod_apiserver_images::BlobStream;
 use minipod_backup::{ClaimCopy, Manifest};
+use minipod_cluster_images::ImageBlob;
 use minipod_component_base::lock;
 use minipod_identity::User;
 use minipod_proto::{
@@ -158,6 +160,10 @@ impl Origin for Run {
 
     fn save_claims<'a>(&'a self, job: ClaimsJob<'a>) -> BoxFuture<'a, Attempt<Vec<ClaimCopy>>> {
         Box::pin(claims::save(self, job))
+    }
+
+    fn read_blob(&self, blob: &ImageBlob) -> BlobStream {
+        self.cluster.image_keepers().read(blob)
     }
 
     fn finish<'a>(&'a self, into: &'a LockedRepository, manifest: Manifest) -> BoxFuture<'a, Attempt<Manifest>> {

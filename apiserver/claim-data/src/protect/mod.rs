@@ -6,6 +6,7 @@
 //! | `attempt.rs` | one attempt of a plan, from its status to the next one |
 //! | `part.rs` | saves the claims and objects of a namespace |
 //! | `whole.rs` | saves all namespaces, and the cluster's store |
+//! | `images.rs` | saves the loaded images, and reads them back |
 //! | `hooks.rs` | chooses the pods of hooks, and the claims that a failed hook costs |
 //! | `sleepers.rs` | wakes the workloads that hooks need |
 //! | `expiry.rs` | deletes backups |
@@ -19,6 +20,7 @@ mod attempt;
 mod care;
 mod expiry;
 mod hooks;
+mod images;
 mod part;
 mod report;
 mod sleepers;
@@ -35,7 +37,9 @@ use std::{
 
 use futures_util::future::BoxFuture;
 use minipod_api_types::ClusterView;
+use minipod_apiserver_images::BlobStream;
 use minipod_backup::{ClaimCopy, Manifest, Repository, Shared};
+use minipod_cluster_images::ImageBlob;
 use minipod_proto::{
     claim_data::LastBackup,
     claim_work::Password,
@@ -47,6 +51,7 @@ pub use self::{
     attempt::attempt,
     care::{care, prune, verify, verify_parts},
     expiry::delete,
+    images::read_saved_blob,
     report::{summaries, summary},
 };
 pub use crate::setback::{Attempt, Setback};
@@ -91,6 +96,8 @@ pub trait Origin: Send + Sync {
     fn run_hook<'a>(&'a self, hook: &'a Hook, pod: &'a Pod) -> BoxFuture<'a, Attempt<()>>;
     /// Saves claims of one node as of one instant.
     fn save_claims<'a>(&'a self, job: ClaimsJob<'a>) -> BoxFuture<'a, Attempt<Vec<ClaimCopy>>>;
+    /// Reads a blob of a loaded image from a node that keeps it.
+    fn read_blob(&self, blob: &ImageBlob) -> BlobStream;
     /// Saves the namespace's objects or the cluster's store, and the manifest. Returns the manifest as it is written.
     fn finish<'a>(&'a self, into: &'a LockedRepository, manifest: Manifest) -> BoxFuture<'a, Attempt<Manifest>>;
 }

@@ -1,5 +1,5 @@
-//! Saves all namespaces and the cluster's store. A slow namespace delays neither the others, nor the store, nor the
-//! schedule's next backup.
+//! Saves all namespaces, the cluster's store and the loaded images. A slow namespace delays neither the others, nor the
+//! store, nor the schedule's next backup.
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
@@ -8,7 +8,7 @@ use minipod_backup::{Manifest, Repository};
 use minipod_proto::Kind;
 use tokio::task::JoinSet;
 
-use super::{Attempt, Setback, UNLIMITED, attempt::Making, part};
+use super::{Attempt, Setback, UNLIMITED, attempt::Making, images, part};
 use crate::decide::plan::{AttemptOutcome, next_time};
 
 /// The next namespace begins when one ends, or after this time. So small namespaces do not load the nodes all at once.
@@ -44,6 +44,7 @@ pub(super) async fn save(making: &Arc<Making>, earlier: Option<Manifest>) -> Att
     while !whole.running.is_empty() && !rest.is_zero() {
         // The last call reports a failure.
         let _ = whole.save_store().await;
+        let _ = whole.save_images().await;
         for namespace in std::mem::take(&mut whole.to_retry) {
             whole.start(namespace);
         }
@@ -52,7 +53,10 @@ pub(super) async fn save(making: &Arc<Making>, earlier: Option<Manifest>) -> Att
     }
     // A namespace that is still being saved goes on, so that a large claim gets its backup in the end.
     whole.running.detach_all();
-    let failures = Vec::from_iter(whole.save_store().await.err().map(|setback| setback.about("the cluster's store")));
+    let failures = match whole.save_store().await {
+        Ok(()) => whole.save_images().await.unwrap_or_else(|setback| vec![setback.about("the loaded images")]),
+        Err(setback) => vec![setback.about("the cluster's store")],
+    };
     let mut outcome = AttemptOutcome { manifest: whole.stored, failures, ..AttemptOutcome::default() };
     for (namespace, part) in whole.parts {
         let subject = format!("namespace {namespace}");
@@ -114,7 +118,7 @@ impl Whole<'_> {
         true
     }
 
-    fn manifest(&self) -> Manifest {
+    fn manifest(&self, lacking_images: images::LackingImages) -> Manifest {
         let mut whole = self.making.manifest("");
         for (namespace, outcome) in &self.parts {
             let Some(part) = &outcome.manifest else {
@@ -143,12 +147,15 @@ impl Whole<'_> {
             whole.total_claims += part.claims.len() as u64;
             whole.total_bytes += part.claims.iter().map(|copy| copy.bytes).sum::<u64>();
         }
+        whole.missing.extend(lacking_images.keys().cloned());
+        whole.left_out.extend(lacking_images.values().cloned());
+        whole.reasons = lacking_images;
         whole
     }
 
     /// Writes a manifest of the namespaces that have ended, unless it would say nothing new. The first has the store.
     async fn save_store(&mut self) -> Attempt<()> {
-        let new = self.manifest();
+        let new = self.manifest(images::unsaved(self.making.shelf.view(), self.stored.as_ref()));
         if let Some(old) = &self.stored
             && (&old.namespaces, &old.missing, old.is_partial) == (&new.namespaces, &new.missing, new.is_partial)
         {
@@ -163,5 +170,25 @@ impl Whole<'_> {
         locked.make_room().await;
         self.stored = Some(written?);
         Ok(())
+    }
+
+    /// Adds the images to a stored backup that lacks some. Returns the failures that another attempt may get past.
+    async fn save_images(&mut self) -> Attempt<Vec<Setback>> {
+        let (shelf, stored) = (&self.making.shelf, self.stored.as_ref());
+        let lacking = images::unsaved(shelf.view(), stored);
+        if stored.is_none() || lacking.is_empty() {
+            return Ok(Vec::new());
+        }
+        let locked = shelf.lock("", UNLIMITED).await?;
+        let saved = images::save(shelf.view(), &self.making.origin, &locked).await?;
+        if saved.lacking != lacking {
+            let (new, blobs) = (self.manifest(saved.lacking), saved.blobs);
+            let written = locked.call(move |repository| repository.amend_with_blobs(&new, blobs)).await;
+            locked.make_room().await;
+            self.stored = Some(written?);
+            // This deletes the hidden manifest, which says that all images are missing. Any later deletion does so too.
+            let _ = locked.call(|repository| repository.forget(&[])).await;
+        }
+        Ok(saved.failures)
     }
 }

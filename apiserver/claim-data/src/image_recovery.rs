@@ -1,0 +1,74 @@
+//! The gRPC service ImageRecovery, which brings loaded images back from backups. Every API server answers it.
+
+use std::{collections::BTreeSet, sync::Arc};
+
+use futures_util::{StreamExt, stream, stream::BoxStream};
+use minipod_apiserver_images::ImageKeepers;
+use minipod_backup::FoundBlobs;
+use minipod_cluster_images::{ClusterImage, ImageBlob, ImageVersion};
+use minipod_component_base::grpc_service;
+use minipod_proto::v1::{BackupName, RestoredImage, image_recovery_server};
+use tonic::{Request, Response, Status};
+
+use crate::{cluster::blocking, destination::Destination, protect::read_saved_blob, service::ClaimDataApi};
+
+type RestoreImagesStream = BoxStream<'static, Result<RestoredImage, Status>>;
+
+grpc_service! {
+    impl image_recovery_server::ImageRecovery for ClaimDataApi {
+        type RestoreImagesStream;
+        fn restore_images(BackupName) -> RestoreImagesStream;
+    }
+}
+
+struct ImageRestore {
+    keepers: ImageKeepers,
+    /// `None` if the destination has no repository of the cluster.
+    found: Option<Arc<FoundBlobs>>,
+    /// The connection through which `found` reads.
+    _destination: Destination,
+}
+
+impl ClaimDataApi {
+    async fn restore_images(&self, request: Request<BackupName>) -> Result<Response<RestoreImagesStream>, Status> {
+        self.0.registry().catch_up().await?;
+        let keepers = self.0.image_keepers();
+        let images = keepers.images();
+        let blobs = images.iter().flat_map(|image| &image.status.versions).flat_map(ImageVersion::blobs);
+        let digests = BTreeSet::from_iter(blobs.map(|blob| blob.digest));
+        if digests.is_empty() {
+            return Ok(Response::new(stream::empty().boxed()));
+        }
+        let destination = Destination::open(&self.0, &request.get_ref().destination).await?;
+        let found = match destination.repository("").await? {
+            Some(repository) => Some(Arc::new(blocking(move || repository.find_blobs(&digests)).await?)),
+            None => None,
+        };
+        let restore = Arc::new(ImageRestore { keepers, found, _destination: destination });
+        let results = stream::iter(images).filter_map(move |image| Arc::clone(&restore).of(image));
+        Ok(Response::new(results.map(Ok).boxed()))
+    }
+}
+
+impl ImageRestore {
+    /// `None` if the image needs nothing. An older version that is in no backup fails no restore, because no load could
+    /// mend that. `minictl check` names it.
+    async fn of(self: Arc<Self>, image: ClusterImage) -> Option<RestoredImage> {
+        let open = |blob: &ImageBlob| match &self.found {
+            Some(found) => read_saved_blob(found, blob),
+            None => stream::iter([Err(Status::not_found("the destination has no backup of the cluster"))]).boxed(),
+        };
+        let (mut is_restored, mut error) = (false, String::new());
+        for version in image.status.versions.iter().rev() {
+            match self.keepers.refill(&image, version, &open).await {
+                Ok(is_filled) => is_restored |= is_filled,
+                Err(status) if version.current => error = status.message().to_owned(),
+                Err(status) => {
+                    let (name, reason) = (&image.spec.image, status.message());
+                    tracing::warn!(image = name, id = version.id, reason, "an older version is not restored");
+                }
+            }
+        }
+        (is_restored || !error.is_empty()).then_some(RestoredImage { name: image.spec.image, error })
+    }
+}

@@ -1,0 +1,137 @@
+//! Adds the loaded images to a backup of the cluster, and reads their blobs back.
+//!
+//! The store is saved first, with a manifest that lacks all images. So images that are slow, away or too large for the
+//! destination never cost the store.
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    io::{self, Read},
+    sync::Arc,
+};
+
+use bytes::Bytes;
+use futures_util::StreamExt;
+use minipod_api_types::ClusterView;
+use minipod_apiserver_images::BlobStream;
+use minipod_backup::{FoundBlobs, MISSING_IMAGE, Manifest, SavedBlobs};
+use minipod_cluster_images::{BLOB_FRAME_BYTES, ClusterImage, ImageBlob, ImageVersion};
+use minipod_component_base::blocking_pipe::Writer;
+use minipod_proto::Kind;
+use tokio::{runtime::Handle, sync::mpsc};
+use tokio_stream::wrappers::ReceiverStream;
+use tonic::Status;
+
+use super::{Attempt, LockedRepository, Origin, Setback};
+
+/// The pieces of a blob that wait for a node: 1 MiB.
+const QUEUED_PIECES: usize = 4;
+
+/// The images that a backup lacks: the sentence for each key of [`Manifest::missing`].
+pub(super) type LackingImages = BTreeMap<String, String>;
+
+/// The result of [`save`].
+pub(super) struct SavedImages {
+    pub blobs: SavedBlobs,
+    pub lacking: LackingImages,
+    /// The reasons that may pass. An image without a keeper is none of them, like a claim that is Lost.
+    pub failures: Vec<Setback>,
+}
+
+/// The images that a backup still needs: all before its first manifest.
+pub(super) fn unsaved(view: &dyn ClusterView, stored: Option<&Manifest>) -> LackingImages {
+    match stored {
+        Some(stored) => stored.reasons.clone().into_iter().filter(|(key, _)| key.starts_with(MISSING_IMAGE)).collect(),
+        None => images_in(view).iter().map(|image| lack(&image.spec.image, "its backup has not ended yet")).collect(),
+    }
+}
+
+fn lack(name: &str, reason: &str) -> (String, String) {
+    (format!("{MISSING_IMAGE}{name}"), format!("image {name} is not saved: {reason}"))
+}
+
+fn images_in(view: &dyn ClusterView) -> Vec<ClusterImage> {
+    let all = view.list(Kind::ClusterImage, "");
+    all.iter()
+        .filter_map(|object| ClusterImage::read(object))
+        .filter(|image| !image.status.versions.is_empty())
+        .collect()
+}
+
+/// Stores the blobs of all images. The caller names them in a manifest before it drops `locked`.
+pub(super) async fn save(
+    view: &(dyn ClusterView + Sync),
+    origin: &Arc<dyn Origin>,
+    locked: &LockedRepository,
+) -> Attempt<SavedImages> {
+    let images = images_in(view);
+    let blobs = images.iter().flat_map(|image| &image.status.versions).flat_map(ImageVersion::blobs);
+    let blobs = BTreeMap::from_iter(blobs.map(|blob| (blob.digest.clone(), blob)));
+    let digests = BTreeSet::from_iter(blobs.keys().cloned());
+    let (origin, runtime, wanted) = (Arc::clone(origin), Handle::current(), digests.clone());
+    let open = move |digest: &str| -> io::Result<Box<dyn Read>> {
+        Ok(Box::new(BlobReader {
+            pieces: origin.read_blob(&blobs[digest]),
+            rest: Bytes::new(),
+            runtime: runtime.clone(),
+        }))
+    };
+    let blobs = match locked.call(move |repository| repository.save_blobs(&wanted, &open)).await {
+        Ok(blobs) => blobs,
+        // The images that earlier backups have still fit into a full destination.
+        Err(setback) => {
+            locked.make_room().await;
+            let refuse = move |_: &str| -> io::Result<Box<dyn Read>> { Err(io::Error::other(setback.message())) };
+            locked.call(move |repository| repository.save_blobs(&digests, &refuse)).await?
+        }
+    };
+    let (mut lacking, mut failures) = (LackingImages::new(), Vec::new());
+    for image in &images {
+        // The newest version decides the sentence. Nobody can bring back an older version that has no keeper.
+        let needed = image.status.versions.iter().filter(|version| version.current || !version.nodes.is_empty());
+        for version in needed {
+            let Some(reason) = version.blobs().iter().find_map(|blob| blobs.failures.get(&blob.digest)) else {
+                continue;
+            };
+            let has_keeper = !version.nodes.is_empty();
+            let (key, sentence) = lack(&image.spec.image, if has_keeper { reason } else { "no node has a copy" });
+            failures.extend(has_keeper.then(|| Setback::Wait(sentence.clone())));
+            lacking.insert(key, sentence);
+        }
+    }
+    Ok(SavedImages { blobs, lacking, failures })
+}
+
+/// Lets the blocking code of a repository read a blob from a keeper.
+struct BlobReader {
+    pieces: BlobStream,
+    rest: Bytes,
+    runtime: Handle,
+}
+
+impl Read for BlobReader {
+    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
+        while self.rest.is_empty() {
+            match self.runtime.block_on(self.pieces.next()) {
+                Some(piece) => self.rest = piece.map_err(|status| io::Error::other(status.message()))?,
+                None => return Ok(0),
+            }
+        }
+        let piece = self.rest.split_to(self.rest.len().min(buffer.len()));
+        buffer[..piece.len()].copy_from_slice(&piece);
+        Ok(piece.len())
+    }
+}
+
+/// A blob from the backups, for a keeper. The stream ends with an error if the backups lack a part of it.
+pub fn read_saved_blob(found: &Arc<FoundBlobs>, blob: &ImageBlob) -> BlobStream {
+    let (messages, pieces) = mpsc::channel(QUEUED_PIECES);
+    let (found, digest) = (Arc::clone(found), blob.digest.clone());
+    let mut writer = Writer { messages, wrap: Ok, piece_bytes: BLOB_FRAME_BYTES };
+    tokio::task::spawn_blocking(move || {
+        if let Err(error) = found.copy(&digest, &mut writer) {
+            // The stream may be gone.
+            let _ = writer.messages.blocking_send(Err(Status::failed_precondition(error.to_string())));
+        }
+    });
+    ReceiverStream::new(pieces).boxed()
+}

@@ -1,0 +1,137 @@
+//! Histories of the loaded images in the cluster's backups.
+
+use std::{collections::BTreeSet, sync::Arc};
+
+use futures_util::TryStreamExt;
+use minipod_apiserver_claim_data::protect::{self, read_saved_blob};
+use minipod_cluster_images::{ClusterImage, ImageBlob, ImageLayer, ImageVersion};
+use minipod_proto::data_kinds::Phase;
+
+use super::{
+    nodes::dir_of,
+    world::{HOUR, World},
+};
+
+const NIGHTLY: &str = "'0 3 * * *', keep: 1";
+const LAYER_BYTES: usize = 40_000;
+
+/// The layer with this number. It cannot be compressed.
+fn content(number: u64) -> Vec<u8> {
+    let mut rng = fastrand::Rng::with_seed(number);
+    std::iter::repeat_with(|| rng.u8(..)).take(LAYER_BYTES).collect()
+}
+
+fn digest(number: u64) -> String {
+    let hash = ring::digest::digest(&ring::digest::SHA256, &content(number));
+    hash.as_ref().iter().fold("sha256:".to_owned(), |text, byte| format!("{text}{byte:02x}"))
+}
+
+/// Loads an image. Without `is_kept`, it has lost all its copies.
+fn load(world: &World, name: &str, layers: &[u64], is_kept: bool) {
+    let layer = |number: &u64| ImageLayer { digest: digest(*number), ..ImageLayer::default() };
+    let nodes = Vec::from_iter(is_kept.then(|| "keeper".to_owned()));
+    let version =
+        ImageVersion { layers: layers.iter().map(layer).collect(), current: true, nodes, ..Default::default() };
+    let mut image = ClusterImage::new(name);
+    image.status.versions.push(version);
+    world.put(image.to_object());
+    world.state().blobs.extend(layers.iter().filter(|_| is_kept).map(|number| (digest(*number), content(*number))));
+}
+
+/// The layers that a restore gets whole.
+async fn restorable(world: &World) -> Vec<u64> {
+    let found = Arc::new(world.repository("").find_blobs(&BTreeSet::from_iter((0..4).map(digest))).unwrap());
+    let mut numbers = Vec::new();
+    for number in 0..4 {
+        let blob = ImageBlob { digest: digest(number), bytes: 0 };
+        if let Ok(read) = read_saved_blob(&found, &blob).map_ok(Vec::from).try_concat().await {
+            assert!(read == content(number));
+            numbers.push(number);
+        }
+    }
+    numbers
+}
+
+/// The layers that keepers were asked for since the last call.
+fn asked(world: &World) -> Vec<u64> {
+    let journal = std::mem::take(&mut world.state().journal);
+    (0..4).filter(|number| journal.contains(&digest(*number))).collect()
+}
+
+async fn missing(world: &World) -> Vec<String> {
+    world.listed("").await.pop().unwrap().missing
+}
+
+#[tokio::test]
+async fn a_backup_reads_only_new_layers_and_keeps_an_image_that_has_lost_its_copies() {
+    let world = World::new();
+    world.add_plan("", NIGHTLY).await;
+    load(&world, "web:1", &[0, 1], true);
+    world.pass_days(1).await;
+    assert_eq!((asked(&world), restorable(&world).await), (vec![0, 1], vec![0, 1]));
+    load(&world, "web:1", &[0, 2], true);
+    world.pass_days(1).await;
+    assert_eq!((asked(&world), restorable(&world).await), (vec![2], vec![0, 2]));
+
+    world.state().blobs.clear();
+    load(&world, "web:1", &[0, 2], false);
+    load(&world, "lost:1", &[3], false);
+    world.pass_days(3).await;
+    assert_eq!((missing(&world).await, restorable(&world).await), (vec!["image lost:1".to_owned()], vec![0, 2]));
+    let status = world.plan("").status;
+    assert_eq!(status.phase, Phase::Succeeded);
+    assert_eq!(status.warnings, ["image lost:1 is not saved: no node has a copy"]);
+}
+
+#[tokio::test]
+async fn a_further_attempt_adds_an_image_that_was_away_or_wrong() {
+    for (given, reason) in [(None, "its keeper is silent"), (Some(content(3)), "has arrived damaged")] {
+        let world = World::new();
+        world.add_plan("", NIGHTLY).await;
+        load(&world, "web:1", &[0], true);
+        load(&world, "db:1", &[1], true);
+        world.state().blobs.remove(&digest(1));
+        world.state().blobs.extend(given.map(|wrong| (digest(1), wrong)));
+        world.pass_days(1).await;
+        let status = world.plan("").status;
+        assert!(status.phase == Phase::Failed && status.message.ends_with(reason), "{status:?}");
+        assert_eq!((missing(&world).await, restorable(&world).await), (vec!["image db:1".to_owned()], vec![0]));
+
+        asked(&world);
+        load(&world, "db:1", &[1], true);
+        world.pass(HOUR).await;
+        assert_eq!((asked(&world), restorable(&world).await), (vec![1], vec![0, 1]));
+        let all = world.listed("").await;
+        assert!(all.len() == 1 && all[0].is_complete() && all[0].left_out.is_empty(), "{all:?}");
+    }
+}
+
+#[tokio::test]
+async fn an_image_that_does_not_fit_costs_neither_the_store_nor_the_other_images() {
+    let world = World::new();
+    world.add_plan("", NIGHTLY).await;
+    load(&world, "web:1", &[0], true);
+    world.pass_days(1).await;
+    load(&world, "large:1", &[1, 2, 3], true);
+    let used_bytes = world.disk.state().used_bytes();
+    world.disk.state().capacity_bytes = Some(used_bytes + 2 * LAYER_BYTES);
+    world.pass_days(1).await;
+    assert_eq!((missing(&world).await, restorable(&world).await), (vec!["image large:1".to_owned()], vec![0]));
+}
+
+#[tokio::test]
+async fn the_next_backup_heals_a_layer_that_a_check_has_found_damaged() {
+    let world = World::new();
+    world.add_plan("", NIGHTLY).await;
+    load(&world, "web:1", &[0], true);
+    world.pass_days(1).await;
+    {
+        let disk = &mut *world.disk.state();
+        let largest = disk.packs(&dir_of("")).into_iter().max_by_key(|pack| disk.files[pack].len()).unwrap();
+        disk.flip_first_bit(&largest);
+    }
+    assert_eq!(protect::verify(&*world, "", 100).await.unwrap().damaged_files, 1);
+    assert_eq!(restorable(&world).await, [0; 0]);
+    world.pass_days(1).await;
+    assert_eq!(restorable(&world).await, [0]);
+}
