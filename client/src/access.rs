@@ -31,11 +31,11 @@ use crate::transport::Transport;
 
 /// Maximum number of frames that wait to be sent, for each process, port or copy. A frame has up to some tens of KiB,
 /// so a few frames keep the connection busy. When the queue is full, the sender waits.
-const SEND_QUEUE_FRAMES: usize = 8;
+pub(crate) const SEND_QUEUE_FRAMES: usize = 8;
 /// Time limit for an answer about images. A node reads all layers of an image before it sends the first byte, and a
 /// slow disk needs time to remove many images. The server gives each node half an hour. If the server itself is gone,
 /// the connection breaks much earlier.
-const IMAGES_TIMEOUT: Duration = Duration::from_secs(3_600);
+pub(crate) const IMAGES_TIMEOUT: Duration = Duration::from_secs(3_600);
 
 /// A log that is being read. Dropping it ends the stream.
 #[derive(Debug)]

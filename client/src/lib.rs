@@ -25,6 +25,7 @@ pub mod cache;
 mod calls;
 mod claim_data;
 mod client;
+mod cluster_images;
 mod cluster_keys;
 pub mod daemon;
 mod discovery;
@@ -54,6 +55,7 @@ pub use access::{
 };
 pub use calls::{Created, DeleteOptions, EvictOptions, List, Objects, Query};
 pub use client::Client;
+pub use cluster_images::ClusterImageLoad;
 pub use error::{ClientError, Operation};
 pub use http::HttpRequest;
 pub use login::{

@@ -12,6 +12,7 @@
 //! waking       wakes a workload for a command, and waits for its pods
 //! pod_choice   chooses a pod of a workload or a Service, for words such as `deploy/web`
 //! sleepers     finds the workloads that can sleep
+//! loaded_images  reads the records of the images that belong to the cluster
 //! manifests    reads objects from files
 //! containers   chooses the container that a command uses, and connects the user to it
 //! waiting      waits until an object reaches a state
@@ -50,6 +51,7 @@ mod containers;
 mod error;
 mod fields;
 mod files;
+mod loaded_images;
 pub mod local;
 mod manifests;
 mod members;

@@ -8,6 +8,7 @@ mod claim_data;
 mod cli;
 mod gateway;
 mod help;
+mod images;
 mod kubectl;
 mod network;
 mod restore;

@@ -101,12 +101,15 @@ impl Cluster {
     /// When the cluster does not start.
     pub async fn start_with(options: Options) -> Cluster {
         let options = Options { store: store(), ..options };
-        let has_nodes = !options.nodes.is_empty();
+        // With named nodes, the cluster keeps no copies of these images. So they cost no time in its start and its backups.
+        let nodes = Vec::from_iter(options.nodes.iter().map(|node| format!("--node={}", node.name)));
         let local = LocalCluster::start(options).await.unwrap_or_else(|error| panic!("start the cluster: {error}"));
         let cluster = Cluster { local };
-        if has_nodes {
+        if !nodes.is_empty() {
             for archive in images() {
-                let loaded = cluster.minictl(&["image", "load", &archive.to_string_lossy()]);
+                let path = archive.to_string_lossy();
+                let words = ["image", "load", &path].into_iter().chain(nodes.iter().map(String::as_str));
+                let loaded = cluster.minictl(&Vec::from_iter(words));
                 assert!(loaded.status.success(), "load {}: {}", archive.display(), text(&loaded.stderr));
             }
         }

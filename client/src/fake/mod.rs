@@ -5,6 +5,7 @@
 
 mod access;
 mod backups;
+mod cluster_images;
 mod objects;
 
 use std::collections::{BTreeMap, HashMap};
@@ -17,6 +18,8 @@ use minipod_component_base::window::CONNECTION_WINDOW_BYTES;
 use minipod_proto::Kind;
 use minipod_proto::v1::backup_care_server::BackupCareServer;
 use minipod_proto::v1::claim_data_server::ClaimDataServer;
+use minipod_proto::v1::cluster_images_server::ClusterImagesServer;
+use minipod_proto::v1::image_recovery_server::ImageRecoveryServer;
 use minipod_proto::v1::images_server::ImagesServer;
 use minipod_proto::v1::objects_server::ObjectsServer;
 use minipod_proto::v1::pod_access_server::PodAccessServer;
@@ -79,6 +82,7 @@ struct State {
     missed_lines: u64,
     log_requests: Vec<LogsRequest>,
     images: Vec<(ImageLoadStart, Vec<u8>)>,
+    kept_images: cluster_images::KeptImages,
     backups: backups::Repositories,
     copy_out: Vec<copy_frame::Frame>,
     copied_in: Vec<Vec<copy_frame::Frame>>,
@@ -110,6 +114,8 @@ impl Fake {
             .add_service(PodAccessServer::new(shared.clone()))
             .add_service(ClaimDataServer::new(shared.clone()))
             .add_service(BackupCareServer::new(backups::FakeCare(shared.clone())))
+            .add_service(ClusterImagesServer::new(cluster_images::FakeKeepers(shared.clone())))
+            .add_service(ImageRecoveryServer::new(cluster_images::FakeKeepers(shared.clone())))
             .add_service(ImagesServer::new(shared.clone()));
         // If the server fails, the test's next call shows it.
         runtime.spawn(router.serve_with_incoming(TcpListenerStream::new(listener)));

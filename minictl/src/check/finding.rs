@@ -32,6 +32,7 @@ pub const LISTED_KINDS: &[(Kind, &[Invariant])] = &[
     (Kind::StatefulSet, &[]),
     (Kind::Sidecar, &[]),
     (Kind::ClusterSidecar, &[]),
+    (Kind::ClusterImage, &[]),
 ];
 
 /// A statement that holds in every healthy cluster.

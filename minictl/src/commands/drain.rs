@@ -21,7 +21,7 @@ use crate::connection::Connection;
 use crate::console::{print, print_stderr};
 use crate::error::CliError;
 use crate::view::text;
-use crate::waiting;
+use crate::{loaded_images, waiting};
 
 /// Pause before `drain` lists the pods again and retries the evictions that a budget has refused.
 const ROUND: Duration = Duration::from_secs(1);
@@ -75,6 +75,7 @@ pub async fn run(connection: &Connection, options: &DrainArgs) -> Result<(), Cli
     drain.before_cordon = pods.iter().map(|pod| pod.uid().to_owned()).collect();
     check_data(&pods, options, "nothing was changed")?;
     drain.moves.announce(&drain.nodes, &pods, &options.pod_selector, options.dry_run).await?;
+    loaded_images::warn_of_last_copies(&connection.client, &drain.nodes).await;
     if options.dry_run {
         for pod in &pods {
             print(&format!("pod {:?} would be evicted\n", text::line(&pod.key())))?;

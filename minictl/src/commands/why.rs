@@ -16,7 +16,7 @@ use crate::error::CliError;
 use crate::sleepers::{self, Sleeper};
 use crate::view::network::{self, Survey, Weight};
 use crate::view::{claim_data, explanation, outlook, refusals, sidecar, text, why, why_held, why_workload};
-use crate::{fields, objects, targets};
+use crate::{fields, loaded_images, objects, targets};
 
 /// Maximum number of nodes that are read for a workload or a Service.
 const NODES: usize = 20;
@@ -78,6 +78,7 @@ pub async fn run(connection: &Connection, options: &WhyArgs) -> Result<(), CliEr
     let reasons = super::why_placement::with_lost_claims(connection, &pod, reasons).await;
     print(&why::why(&pod, reasons.as_deref(), &events, minipod_clock::now().into()))?;
     print_lines(&super::why_sleep::clients(connection, std::slice::from_ref(&pod)).await)?;
+    print_lines(&loaded_images::explain_waits(&connection.client, std::slice::from_ref(&pod)).await)?;
     print_lines(&super::why_claims::of_pod(connection, &pod).await)
 }
 
@@ -132,6 +133,7 @@ async fn explain_workload(connection: &Connection, word: &str) -> Result<(), Cli
     super::why_sleep::add_to(&mut lines, connection, &object, &pods).await;
     lines.extend(super::why_placement::one_node(connection, kind, &pods).await);
     lines.extend(cut_off_nodes(connection, &pods).await);
+    lines.extend(loaded_images::explain_waits(&connection.client, &pods).await.iter().map(|line| format!("  {line}")));
     print_lines(&lines)
 }
 

@@ -8,6 +8,7 @@ pub mod describe;
 pub mod explanation;
 pub mod gateway;
 pub mod helpers;
+pub mod images;
 pub mod network;
 pub mod outlook;
 pub mod progress;

@@ -1,30 +1,30 @@
-//! `image load`: sends an image archive to nodes.
+//! `image load`: gives an image archive to the cluster, or to chosen nodes.
 
 use std::io;
 use std::path::{Path, PathBuf};
 
 use bytes::Bytes;
 use clap::Args;
-use futures_util::Stream;
-use minipod_client::Client;
-use minipod_proto::v1::{ImageLoadStart, ImageLoadSummary};
+use futures_util::{Stream, StreamExt as _, TryStreamExt as _};
+use minipod_client::{Client, ClientError};
+use minipod_cluster_images::BLOB_FRAME_BYTES;
+use minipod_proto::v1::image_load_summary::PerNode;
+use minipod_proto::v1::{ClusterImageLoadStart, ClusterImageLoadSummary, ImageLoadStart, ImageLoadSummary};
 use tokio::io::AsyncReadExt;
 
+use super::archive::{ArchiveSource, ListedArchive, WHAT_IT_IS};
 use super::table::ImageTable;
 use crate::connection::Connection;
-use crate::console::ProgressLine;
+use crate::console::{ProgressLine, print_note, print_stderr, print_warning};
 use crate::error::CliError;
-use crate::view::text::size;
-
-/// Maximum number of archive bytes in one message. This is far below the servers' limit, and large enough that the
-/// overhead per message does not matter.
-const MESSAGE_BYTES: usize = 256 << 10;
+use crate::view::text::{self, size};
 
 #[derive(Debug, Args)]
 pub struct LoadArgs {
     /// The archive, - for standard input.
     pub file: PathBuf,
-    /// A node; may be given several times [default: every ready one].
+    /// Only into this node, which passes the image to no other one; may be given several times [default: the image
+    /// belongs to the cluster].
     #[arg(long = "node", value_name = "NAME")]
     pub nodes: Vec<String>,
     /// The image's name; needed for a plain root file system.
@@ -35,66 +35,167 @@ pub struct LoadArgs {
     pub entrypoint: Vec<String>,
 }
 
+/// The result of [`load_on_demand`].
+pub struct LoadedImages {
+    pub images: Vec<LoadedImage>,
+    pub sent_bytes: u64,
+    /// The part of the archive that the cluster had already.
+    pub had_bytes: u64,
+}
+
+/// One name of an archive, for one architecture.
+#[derive(Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct LoadedImage {
+    /// With its registry and its tag.
+    pub name: String,
+    /// `NAME@ID` pins the image in a pod.
+    pub id: String,
+}
+
+struct ClusterLoad {
+    /// Its nodes include the older ones. It has no images if the cluster cannot keep any.
+    summary: ClusterImageLoadSummary,
+    sent_bytes: u64,
+    had_bytes: u64,
+}
+
 /// Loads the archive, and prints the images that the nodes have got.
 pub async fn run(connection: &Connection, options: &LoadArgs) -> Result<(), CliError> {
     let LoadArgs { file, nodes, name, entrypoint } = options;
-    let start = ImageLoadStart { nodes: nodes.clone(), name: name.clone(), entrypoint: entrypoint.clone() };
-    let loaded = load(&connection.client, file, start, true).await?;
-    if loaded.nodes.is_empty() {
-        return Err(CliError::usage(
-            format!("{} was loaded into no node: none is ready", file.display()),
-            "see: minictl get nodes",
-        ));
+    let (name, entrypoint) = (name.clone(), entrypoint.clone());
+    let results = if nodes.is_empty() {
+        let start = ClusterImageLoadStart { name, entrypoint, ..Default::default() };
+        let loaded = load_for_cluster(&connection.client, ArchiveSource::Path(file.clone()), start).await?;
+        if !loaded.summary.images.is_empty() {
+            print_stderr!("sent {}; the cluster had {} already", size(loaded.sent_bytes), size(loaded.had_bytes));
+        }
+        for image in &loaded.summary.images {
+            print_stderr!("{}", text::line(&format!("{} is kept by {}", image.name, image.keepers.join(", "))));
+        }
+        loaded.summary.nodes
+    } else {
+        load(&connection.client, file, ImageLoadStart { nodes: nodes.clone(), name, entrypoint }, true).await?.nodes
+    };
+    if results.is_empty() {
+        return Err(no_node_is_ready(&file.display().to_string()));
     }
     let mut table = ImageTable::default();
-    for node in &loaded.nodes {
+    for node in &results {
         if node.error.is_empty() {
             node.images.iter().for_each(|image| table.add(&node.node, image));
         } else {
             table.add_error(&node.node, &node.error);
         }
     }
-    table.print(loaded.nodes.len())
+    table.print(results.len())
 }
 
-/// Loads an archive into nodes. If `progress` is true, shows the progress on a terminal.
+/// Loads an archive for the cluster. Nodes unpack its images when a pod needs them. Fails if one node fails.
+pub async fn load_on_demand(client: &Client, source: ArchiveSource) -> Result<LoadedImages, CliError> {
+    let start = ClusterImageLoadStart { on_demand: true, ..Default::default() };
+    let ClusterLoad { summary, sent_bytes, had_bytes } = load_for_cluster(client, source, start).await?;
+    if let Some(PerNode { node, error, .. }) = summary.nodes.iter().find(|node| !node.error.is_empty()) {
+        return Err(CliError::FailedWithoutHint(format!("load the image into node {node}: {error}")));
+    }
+    let mut images =
+        Vec::from_iter(summary.images.into_iter().map(|kept| LoadedImage { name: kept.name, id: kept.id }));
+    if images.is_empty() {
+        for image in summary.nodes.into_iter().flat_map(|node| node.images) {
+            images.extend(image.names.into_iter().map(|name| LoadedImage { name, id: image.digest.clone() }));
+        }
+        images.sort();
+        images.dedup();
+    }
+    if images.is_empty() {
+        Err(no_node_is_ready("the image"))
+    } else {
+        Ok(LoadedImages { images, sent_bytes, had_bytes })
+    }
+}
+
+fn no_node_is_ready(what: &str) -> CliError {
+    CliError::usage(format!("{what} was loaded into no node: none is ready"), "see: minictl get nodes")
+}
+
+/// Sends the blobs that the cluster lacks. Nodes and API servers of earlier releases get the whole archive.
+async fn load_for_cluster(
+    client: &Client,
+    source: ArchiveSource,
+    start: ClusterImageLoadStart,
+) -> Result<ClusterLoad, CliError> {
+    let listing = tokio::task::spawn_blocking(|| ListedArchive::read(source)).await;
+    let archive = listing.unwrap_or_else(|error| std::panic::resume_unwind(error.into_panic()))?;
+    let to_nodes = ImageLoadStart { nodes: Vec::new(), name: start.name.clone(), entrypoint: start.entrypoint.clone() };
+    let (whole, whole_bytes) = archive.whole();
+    let whole = with_progress(whole, whole_bytes);
+    let load = match client.begin_image_load(ClusterImageLoadStart { files: archive.files.clone(), ..start }).await {
+        Err(ClientError::Unsupported { .. }) => {
+            let nodes = client.load_image(to_nodes, whole).await?.nodes;
+            if !nodes.is_empty() {
+                print_note!("the cluster has an earlier release, so only the nodes that are ready now get the image");
+            }
+            let summary = ClusterImageLoadSummary { nodes, ..Default::default() };
+            return Ok(ClusterLoad { summary, sent_bytes: whole_bytes, had_bytes: 0 });
+        }
+        begun => begun?,
+    };
+    let (blobs, mut sent_bytes) = archive.blobs(&load.wanted)?;
+    let had_bytes = archive.bytes().saturating_sub(sent_bytes);
+    let mut summary = load.finish(with_progress(blobs, sent_bytes).boxed()).await?;
+    for warning in &summary.warnings {
+        print_warning!("{warning}");
+    }
+    if !summary.older_nodes.is_empty() {
+        let older = ImageLoadStart { nodes: summary.older_nodes.clone(), ..to_nodes };
+        summary.nodes.extend(client.load_image(older, whole).await?.nodes);
+        summary.nodes.sort_by(|first, second| first.node.cmp(&second.node));
+        sent_bytes += whole_bytes;
+    }
+    Ok(ClusterLoad { summary, sent_bytes, had_bytes })
+}
+
+/// Loads an archive into nodes, and leaves no copy with the cluster. If `progress` is true, shows the progress on a
+/// terminal.
 pub async fn load(
     client: &Client,
     file: &Path,
     start: ImageLoadStart,
     progress: bool,
 ) -> Result<ImageLoadSummary, CliError> {
-    if file == Path::new("-") {
-        let stdin = Path::new("/dev/stdin");
-        let opened = tokio::fs::File::open(stdin).await.map_err(CliError::file("read", stdin))?;
-        return Ok(client.load_image(start, messages(opened, 0, progress)).await?);
+    let is_stdin = file == Path::new("-");
+    let path = if is_stdin { Path::new("/dev/stdin") } else { file };
+    let opened = tokio::fs::File::open(path).await.map_err(CliError::file("read", path))?;
+    let meta = opened.metadata().await.map_err(CliError::file("read", path))?;
+    if !is_stdin && !meta.is_file() {
+        return Err(CliError::usage(format!("{} is not a file", file.display()), WHAT_IT_IS));
     }
-    let opened = tokio::fs::File::open(file).await.map_err(CliError::file("read", file))?;
-    let meta = opened.metadata().await.map_err(CliError::file("read", file))?;
-    if !meta.is_file() {
-        let message = format!("{} is not a file", file.display());
-        return Err(CliError::usage(message, "an image archive is one tar file: an OCI layout or a root file system"));
-    }
-    Ok(client.load_image(start, messages(opened, meta.len(), progress)).await?)
+    let pieces = messages(opened);
+    let pieces = if progress { with_progress(pieces, meta.len()).boxed() } else { pieces.boxed() };
+    Ok(client.load_image(start, pieces).await?)
 }
 
-/// The archive as a stream of messages. `total` is its length in bytes, or 0 if that is unknown. If `progress` is true,
-/// the stream prints how much was sent.
-fn messages(file: tokio::fs::File, total: u64, progress: bool) -> impl Stream<Item = io::Result<Bytes>> + Send {
-    futures_util::stream::try_unfold(
-        (file, 0_u64, ProgressLine::default()),
-        move |(mut file, sent, mut line)| async move {
-            let mut message = Vec::with_capacity(MESSAGE_BYTES);
-            if (&mut file).take(MESSAGE_BYTES as u64).read_to_end(&mut message).await? == 0 {
-                line.clear();
-                return io::Result::Ok(None);
-            }
-            let sent = sent + message.len() as u64;
-            if progress {
-                let share = (sent * 100).checked_div(total).map_or(String::new(), |share| format!(" ({share}%)"));
-                line.show(&format!("{} sent{share}", size(sent)));
-            }
-            Ok(Some((Bytes::from(message), (file, sent, line))))
-        },
-    )
+fn messages(file: tokio::fs::File) -> impl Stream<Item = io::Result<Bytes>> + Send {
+    futures_util::stream::try_unfold(file, |mut file| async move {
+        let mut message = Vec::with_capacity(BLOB_FRAME_BYTES);
+        let count = (&mut file).take(BLOB_FRAME_BYTES as u64).read_to_end(&mut message).await?;
+        io::Result::Ok((count > 0).then_some((Bytes::from(message), file)))
+    })
+}
+
+/// Shows on a terminal how much was sent. `total_bytes` is 0 if the size is unknown.
+fn with_progress(
+    pieces: impl Stream<Item = io::Result<Bytes>> + Send + 'static,
+    total_bytes: u64,
+) -> impl Stream<Item = io::Result<Bytes>> + Send {
+    let state = (pieces.boxed(), 0_u64, ProgressLine::default());
+    futures_util::stream::try_unfold(state, move |(mut pieces, sent, mut line)| async move {
+        let Some(piece) = pieces.try_next().await? else {
+            line.clear();
+            return io::Result::Ok(None);
+        };
+        let sent = sent + piece.len() as u64;
+        let share = (sent * 100).checked_div(total_bytes).map_or(String::new(), |share| format!(" ({share}%)"));
+        line.show(&format!("{} sent{share}", size(sent)));
+        Ok(Some((piece, (pieces, sent, line))))
+    })
 }

@@ -25,8 +25,8 @@ pub struct PruneArgs {
     /// A node; may be given several times [default: every ready one].
     #[arg(long = "node", value_name = "NAME")]
     pub nodes: Vec<String>,
-    /// Also remove images that have a name. An image that was loaded and is in no registry must then be loaded
-    /// again.
+    /// Also remove images that have a name. The cluster keeps its copies of loaded images, but an image that was
+    /// loaded with --node must then be loaded again.
     #[arg(short, long)]
     pub all: bool,
 }

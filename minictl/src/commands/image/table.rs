@@ -4,6 +4,7 @@ use minipod_proto::v1::{ImageInfo, ImageListSummary};
 
 use crate::console::{print, print_stderr};
 use crate::error::CliError;
+use crate::view::images::short_digest;
 use crate::view::table::Table;
 use crate::view::text;
 use crate::view::text::size;
@@ -24,8 +25,7 @@ impl ImageTable {
     /// Adds an image of a node.
     pub fn add(&mut self, node: &str, image: &ImageInfo) {
         let names = if image.names.is_empty() { "<none>".to_owned() } else { image.names.join(",") };
-        // Twelve hexadecimal digits are enough to tell images apart.
-        let digest = image.digest.strip_prefix("sha256:").unwrap_or(&image.digest).chars().take(12).collect();
+        let digest = short_digest(&image.digest);
         let bytes = u64::try_from(image.size_bytes).unwrap_or(0);
         self.table.row([node.to_owned(), names, digest, image.layers.to_string(), size(bytes)]);
     }

@@ -13,8 +13,8 @@ use crate::connection::Connection;
 use crate::console::{print, print_note, print_stderr, print_warning};
 use crate::error::CliError;
 use crate::members::{self, Absence};
-use crate::targets;
 use crate::view::text;
+use crate::{loaded_images, targets};
 
 /// Interval at which minictl checks, during the drain, whether the node is still ready.
 const READY_CHECK: Duration = Duration::from_secs(1);
@@ -94,6 +94,9 @@ async fn remove_node(connection: &Connection, node: &Node, options: &RemoveArgs)
             drained = drain::run(connection, &drain_options) => drained?,
             () = until_not_ready(client, name) => {}
         }
+    } else {
+        // A drain gives this warning too.
+        loaded_images::warn_of_last_copies(client, &[name.to_owned()]).await;
     }
     let only_this = DeleteOptions { uid: node.uid().to_owned(), ..DeleteOptions::default() };
     client.delete::<Node>("", name, &only_this).await?;

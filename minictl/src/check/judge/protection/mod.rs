@@ -6,6 +6,7 @@ mod plans;
 #[cfg(test)]
 mod tests;
 
+use minipod_cluster_images::ClusterImage;
 use minipod_proto::Kind;
 use minipod_proto::data_kinds::{BackupDestination, BackupPlan, PLAN_KINDS, Phase, VolumeMove};
 use minipod_proto::v1::{Object, Time};
@@ -13,7 +14,7 @@ use minipod_proto::v1::{Object, Time};
 use crate::check::facts::Facts;
 use crate::check::finding::Judgement;
 use crate::operations::progress;
-use crate::view::age;
+use crate::view::{age, images};
 
 /// The clocks of healthy machines differ by less.
 const CLOCK_TOLERANCE_SECONDS: i64 = 600;
@@ -47,6 +48,8 @@ pub(super) fn judge(facts: &Facts, out: &mut Judgement) {
     for claim in claims {
         out.warnings.extend(claims::problems(claim, &plans, &destinations, now));
     }
+    let loaded = facts.objects_of(Kind::ClusterImage).iter().filter_map(ClusterImage::read);
+    out.warnings.extend(loaded.filter_map(|image| images::problem(&image, facts.store.nodes.values())));
 }
 
 fn is_in_future(time: Time, now: Time) -> bool {

@@ -91,6 +91,8 @@ pub async fn run(options: &RecoverArgs) -> Result<(), CliError> {
     }
     network::warn_if_plain(&connection.client).await;
     let destination = point_destination(connection, options, &journal.own_node, &password).await?;
+    // Pods without claims can start now. The restore below tries again with all machines, and reports the failures.
+    RestoreRun::new(connection, &destination, &options.common).images().await;
     await_machines(connection, options, &mut journal).await?;
 
     let mut tally = Tally::default();

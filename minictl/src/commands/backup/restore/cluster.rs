@@ -1,4 +1,4 @@
-//! Fills the claims of all namespaces. Their objects have come with the store.
+//! Brings back the loaded images, and fills the claims of all namespaces. Their objects have come with the store.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -30,6 +30,10 @@ impl RestoreRun<'_> {
         match self.backup {
             Some(name) => self.announce(repository::find(&of_cluster, name)?),
             None => print_stderr!("restoring each claim from its newest good copy"),
+        }
+        // The images come first, because the restore of a claim prefers a node that can get them.
+        for error in self.images().await {
+            tally.count::<()>(Err(error));
         }
         let existing = self.lasting_claims().await?;
         // All runs of a recovery are one restore.

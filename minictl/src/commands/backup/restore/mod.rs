@@ -7,6 +7,7 @@
 //! | `sources.rs`, `choice.rs` | decide the backup of each claim, and the action for each claim and object |
 //! | `claims.rs`, `filling.rs` | create the claims, and let the API server fill them |
 //! | `cleaning.rs`, `objects.rs`, `plans.rs` | create the other objects |
+//! | `images.rs` | brings back the loaded images of a cluster |
 //! | `rehearsal/` | keeps a copy in another namespace away from the original |
 //! | `workloads.rs`, `startup.rs` | find out whether the applications run again |
 
@@ -15,6 +16,7 @@ mod claims;
 mod cleaning;
 mod cluster;
 mod filling;
+mod images;
 mod namespace;
 pub mod objects;
 mod plans;

@@ -14,8 +14,8 @@ use crate::connection::Connection;
 use crate::console::print_stderr;
 use crate::container_states::waiting_state;
 use crate::error::CliError;
-use crate::objects;
-use crate::view::pod_status;
+use crate::view::{images, pod_status};
+use crate::{loaded_images, objects};
 
 /// How long pods may take until they are ready, without `--timeout`.
 const START_TIMEOUT: Duration = Duration::from_secs(120);
@@ -117,6 +117,10 @@ fn obstacles_of(pod: &Pod) -> Vec<Obstacle> {
 /// Waits until all watched pods are ready, and counts a failure for each remaining obstacle.
 pub async fn check(run: &RestoreRun<'_>, watched: &WatchedApps<'_>, tally: &mut Tally) -> Result<(), CliError> {
     let apps = watched.applications(run.connection).await?;
+    // A node that has failed to get an image before its restore tries again after a pause.
+    let kept = loaded_images::visible(&run.connection.client).await;
+    let is_lasting =
+        |obstacle: &Obstacle| matches!(obstacle, Obstacle::NoImage { image, .. } if !images::is_kept(&kept, image));
     let begun = Instant::now();
     let deadline = run.limit.deadline_or(START_TIMEOUT);
     // Pods may wait for each other. So after any lasting failure, the wait only collects the further ones.
@@ -128,7 +132,7 @@ pub async fn check(run: &RestoreRun<'_>, watched: &WatchedApps<'_>, tally: &mut 
     while !obstacles.is_empty() && Instant::now() < deadline.min(last_hope + REACTION_TIMEOUT) {
         tokio::time::sleep((begun.elapsed() / 10).clamp(MIN_PAUSE, REACTION_TIMEOUT / 5)).await;
         obstacles = watched.look(run.connection, &apps).await?;
-        if tally.result().is_ok() && !obstacles.iter().any(|obstacle| matches!(obstacle, Obstacle::NoImage { .. })) {
+        if tally.result().is_ok() && !obstacles.iter().any(is_lasting) {
             last_hope = Instant::now();
         }
     }

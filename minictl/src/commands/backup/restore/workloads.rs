@@ -11,6 +11,8 @@ use minipod_proto::{Kind, Resource, images, sleep, templates};
 use crate::connection::Connection;
 use crate::console::print_warning;
 use crate::error::CliError;
+use crate::loaded_images;
+use crate::view::images::is_kept;
 
 /// The kinds with the spec of a pod, and the JSON pointer to that spec.
 pub const POD_SPECS: [(Kind, &str); 8] = [
@@ -79,7 +81,7 @@ pub async fn list(connection: &Connection, namespace: &str) -> Result<Vec<Applic
     Ok(all)
 }
 
-/// Names the images that no node has. Says nothing to a user who may not list images.
+/// Names the images that no node has or keeps. Says nothing to a user who may not list images.
 pub async fn warn_of_absent_images(connection: &Connection, applications: &[Application]) {
     if applications.is_empty() {
         return;
@@ -89,7 +91,9 @@ pub async fn warn_of_absent_images(connection: &Connection, applications: &[Appl
     let present = present.flat_map(|image| image.names.iter().chain([&image.digest]));
     let present: BTreeSet<String> = present.map(|name| images::key(name)).collect();
     let needed: BTreeSet<&str> = applications.iter().flat_map(|app| &app.images).map(String::as_str).collect();
-    let absent = Vec::from_iter(needed.into_iter().filter(|name| !present.contains(&images::key(name))));
+    let kept = loaded_images::visible(&connection.client).await;
+    let is_absent = |name: &&str| !present.contains(&images::key(name)) && !is_kept(&kept, name);
+    let absent = Vec::from_iter(needed.into_iter().filter(is_absent));
     if !absent.is_empty() {
         print_warning!(
             "no node has these images: {}. Load those that no registry has: minictl image load FILE",

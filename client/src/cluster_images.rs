@@ -1,0 +1,113 @@
+//! Calls about the images that belong to the cluster. Each can fail with `Unsupported` if the API server is too old.
+
+use std::io;
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use futures_util::StreamExt;
+use futures_util::stream::BoxStream;
+use minipod_proto::v1::cluster_image_load_news::News;
+use minipod_proto::v1::cluster_image_load_request::Message;
+use minipod_proto::v1::cluster_images_client::ClusterImagesClient;
+use minipod_proto::v1::image_recovery_client::ImageRecoveryClient;
+use minipod_proto::v1::{
+    BackupName, ClusterImageLoadNews, ClusterImageLoadRequest, ClusterImageLoadStart, ClusterImageLoadSummary,
+    RestoredImage,
+};
+use tokio::sync::mpsc;
+use tokio_stream::wrappers::ReceiverStream;
+
+use crate::access::{IMAGES_TIMEOUT, SEND_QUEUE_FRAMES};
+use crate::answers::AnswerStream;
+use crate::client::{Client, MAX_MESSAGE_BYTES};
+use crate::error::{ClientError, Operation};
+use crate::servers::Retry;
+
+/// Time limit for the restore of one image, which may have gigabytes at the end of a slow line.
+const RESTORE_TIMEOUT: Duration = Duration::from_secs(86_400);
+
+/// A load that waits for its blobs. Dropping it cancels the load.
+#[derive(Debug)]
+pub struct ClusterImageLoad {
+    /// The digests of the blobs that the cluster lacks.
+    pub wanted: Vec<String>,
+    news: AnswerStream<ClusterImageLoadNews>,
+    requests: mpsc::Sender<ClusterImageLoadRequest>,
+}
+
+impl Client {
+    /// Begins to load an archive for the cluster.
+    ///
+    /// # Errors
+    /// `Unsupported` if only [`Client::load_image`] can serve, and the errors that every call has.
+    pub async fn begin_image_load(&self, start: ClusterImageLoadStart) -> Result<ClusterImageLoad, ClientError> {
+        let operation = Operation::new("load", "image");
+        let first = ClusterImageLoadRequest { message: Some(Message::Start(start)) };
+        let call = |channel| {
+            let (requests, queued) = mpsc::channel(SEND_QUEUE_FRAMES);
+            // The channel is new and empty, so it has room for the first message.
+            let _ = requests.try_send(first.clone());
+            let mut api = ClusterImagesClient::new(channel).max_decoding_message_size(MAX_MESSAGE_BYTES);
+            async move { Ok(api.load(ReceiverStream::new(queued)).await?.map(|news| (news, requests))) }
+        };
+        let (stream, requests) = self.call_for(IMAGES_TIMEOUT, operation.clone(), Retry::NeverSent, call).await?;
+        let mut news = AnswerStream { stream, operation };
+        match news.next().await?.and_then(|message| message.news) {
+            Some(News::Wanted(wanted)) => Ok(ClusterImageLoad { wanted: wanted.digests, news, requests }),
+            _ => Err(ended_early(news.operation)),
+        }
+    }
+
+    /// Brings the images without a copy back from the cluster's backups in a destination. Passes the result of each
+    /// such image to `take`.
+    ///
+    /// # Errors
+    /// When the destination cannot be read, and the errors that every call has.
+    pub async fn restore_images(&self, destination: &str, take: impl FnMut(RestoredImage)) -> Result<(), ClientError> {
+        let request = &BackupName { destination: destination.to_owned(), ..BackupName::default() };
+        let call = |channel| async move { ImageRecoveryClient::new(channel).restore_images(request.clone()).await };
+        let operation = Operation::new("restore", format!("the loaded images from destination {destination}"));
+        let stream = self.call_for(IMAGES_TIMEOUT, operation.clone(), Retry::Always, call).await?;
+        AnswerStream { stream, operation }.read_all(RESTORE_TIMEOUT, take).await
+    }
+}
+
+impl ClusterImageLoad {
+    /// Sends the wanted blobs, and waits for the end of the load. `data` yields their bytes in the order of `wanted`,
+    /// in pieces of at most 256 KiB.
+    ///
+    /// # Errors
+    /// `Input` when `data` fails, and the errors that every call has. The summary has the errors of single nodes.
+    pub async fn finish(
+        self,
+        mut data: BoxStream<'_, io::Result<Bytes>>,
+    ) -> Result<ClusterImageLoadSummary, ClientError> {
+        let ClusterImageLoad { mut news, requests, .. } = self;
+        let send = async {
+            while let Some(piece) = data.next().await {
+                let message = Some(Message::Data(piece?));
+                if requests.send(ClusterImageLoadRequest { message }).await.is_err() {
+                    // The server has ended the call, and its answer has the reason.
+                    break;
+                }
+            }
+            io::Result::Ok(())
+        };
+        let answer = tokio::select! {
+            // The arm that loses is not continued. After a complete `send`, only the answer remains.
+            Err(source) = send => {
+                return Err(ClientError::Input { operation: news.operation, source: Arc::new(source) });
+            }
+            answer = news.next() => answer?,
+        };
+        match answer.and_then(|message| message.news) {
+            Some(News::Summary(summary)) => Ok(summary),
+            _ => Err(ended_early(news.operation)),
+        }
+    }
+}
+
+fn ended_early(operation: Operation) -> ClientError {
+    ClientError::Unavailable { operation, message: "the API server has ended the load early".to_owned() }
+}

@@ -1,0 +1,98 @@
+//! The fake's services `ClusterImages` and `ImageRecovery`. They answer as an older server until a test turns them on.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use futures_util::{StreamExt, stream, stream::BoxStream};
+use minipod_component_base::grpc_service;
+use minipod_proto::v1::cluster_image_load_news::{News, Wanted};
+use minipod_proto::v1::cluster_image_load_request::Message;
+use minipod_proto::v1::cluster_images_server::ClusterImages;
+use minipod_proto::v1::image_recovery_server::ImageRecovery;
+use minipod_proto::v1::{
+    BackupName, ClusterImageLoadNews, ClusterImageLoadRequest, ClusterImageLoadStart, ClusterImageLoadSummary,
+    RestoredImage,
+};
+use tonic::{Request, Response, Status, Streaming};
+
+use super::{Answer, Fake, Shared};
+
+#[derive(Debug, Default)]
+pub(super) struct KeptImages {
+    /// The answer to each load.
+    summary: Option<ClusterImageLoadSummary>,
+    digests: BTreeSet<String>,
+    loads: Vec<(ClusterImageLoadStart, Vec<u8>)>,
+    restored: Option<Vec<RestoredImage>>,
+}
+
+/// A type of its own, because the service `Images` has a call `load` too.
+pub(super) struct FakeKeepers(pub Shared);
+
+impl Fake {
+    /// Lets loads for the cluster succeed with this summary. They want only the blobs that no earlier load has sent.
+    pub fn keep_images(&self, summary: ClusterImageLoadSummary) {
+        self.shared.lock().kept_images.summary = Some(summary);
+    }
+
+    /// The complete loads for the cluster: the request and the bytes that were sent.
+    #[must_use]
+    pub fn cluster_loads(&self) -> Vec<(ClusterImageLoadStart, Vec<u8>)> {
+        self.shared.lock().kept_images.loads.clone()
+    }
+
+    /// Sets the answer to each restore of images.
+    pub fn put_restored_images(&self, restored: Vec<RestoredImage>) {
+        self.shared.lock().kept_images.restored = Some(restored);
+    }
+}
+
+type LoadStream = BoxStream<'static, Result<ClusterImageLoadNews, Status>>;
+type RestoreImagesStream = BoxStream<'static, Result<RestoredImage, Status>>;
+
+grpc_service! {
+    impl ClusterImages for FakeKeepers {
+        type LoadStream;
+        fn load(Streaming<ClusterImageLoadRequest>) -> LoadStream;
+    }
+}
+
+grpc_service! {
+    impl ImageRecovery for FakeKeepers {
+        type RestoreImagesStream;
+        fn restore_images(BackupName) -> RestoreImagesStream;
+    }
+}
+
+impl FakeKeepers {
+    async fn load(&self, request: Request<Streaming<ClusterImageLoadRequest>>) -> Answer<LoadStream> {
+        let shared = self.0.clone();
+        let summary = shared.lock().kept_images.summary.clone().ok_or_else(|| Status::unimplemented(""))?;
+        let mut input = request.into_inner();
+        let Some(Message::Start(start)) = input.message().await?.and_then(|request| request.message) else {
+            return Err(Status::invalid_argument("the first message must be start"));
+        };
+        let mut wanted = BTreeMap::from_iter(start.files.iter().map(|file| (file.digest.clone(), file.bytes)));
+        wanted.retain(|digest, _| !shared.lock().kept_images.digests.contains(digest));
+        let first = News::Wanted(Wanted { digests: wanted.keys().cloned().collect() });
+        let last = async move {
+            let mut sent = Vec::new();
+            while (sent.len() as u64) < wanted.values().sum::<u64>() {
+                match input.message().await?.and_then(|request| request.message) {
+                    Some(Message::Data(data)) => sent.extend_from_slice(&data),
+                    _ => return Err(Status::cancelled("the load was broken off")),
+                }
+            }
+            let mut state = shared.lock();
+            state.kept_images.digests.extend(wanted.into_keys());
+            state.kept_images.loads.push((start, sent));
+            Ok(News::Summary(summary))
+        };
+        let all = stream::iter([Ok(first)]).chain(stream::once(last));
+        Ok(Response::new(all.map(|news| Ok(ClusterImageLoadNews { news: Some(news?) })).boxed()))
+    }
+
+    async fn restore_images(&self, _: Request<BackupName>) -> Answer<RestoreImagesStream> {
+        let restored = self.0.lock().kept_images.restored.clone().ok_or_else(|| Status::unimplemented(""))?;
+        Ok(Response::new(stream::iter(restored).map(Ok).boxed()))
+    }
+}

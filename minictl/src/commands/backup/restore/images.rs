@@ -1,0 +1,33 @@
+//! Brings back the loaded images that have no copy any more.
+
+use minipod_client::ClientError;
+
+use super::RestoreRun;
+use crate::console::{print_stderr, print_warning};
+use crate::error::CliError;
+use crate::loaded_images;
+use crate::view::text;
+
+impl RestoreRun<'_> {
+    /// Returns an error for each image that is not back. Each image comes from the newest backup that has it.
+    pub async fn images(&self) -> Vec<CliError> {
+        let client = &self.connection.client;
+        if loaded_images::visible(client).await.is_empty() {
+            return Vec::new();
+        }
+        let mut errors = Vec::new();
+        let restored = client.restore_images(self.destination, |image| match (image.name, image.error) {
+            (name, error) if error.is_empty() => print_stderr!("image {} restored", text::line(&name)),
+            (name, error) => errors.push(CliError::failed(
+                format!("the image {name} is not restored: {error}"),
+                format!("load it again with minictl image load FILE, or give it up: minictl image rm {name}"),
+            )),
+        });
+        match restored.await {
+            Ok(()) => {}
+            Err(error @ (ClientError::Unsupported { .. } | ClientError::Denied { .. })) => print_warning!("{error}"),
+            Err(error) => errors.push(error.into()),
+        }
+        errors
+    }
+}

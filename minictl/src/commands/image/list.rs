@@ -1,0 +1,51 @@
+//! `image ls`: lists the images of the nodes, and the copies of the cluster's images.
+
+use clap::Args;
+use minipod_client::Query;
+use minipod_cluster_images::ClusterImage;
+use minipod_proto::Kind;
+
+use super::table::print_images;
+use crate::connection::Connection;
+use crate::console::{print, print_stderr, print_warning};
+use crate::error::CliError;
+use crate::loaded_images;
+use crate::view::images;
+
+const NO_IMAGES: &str = "there are no images; load one: minictl image load FILE";
+
+#[derive(Debug, Args)]
+pub struct ListArgs {
+    /// A node; may be given several times [default: every ready one].
+    #[arg(long = "node", value_name = "NAME")]
+    nodes: Vec<String>,
+    /// Print only the copies of the cluster's images, and on standard output.
+    #[arg(long)]
+    copies: bool,
+}
+
+/// Scripts read the table of the nodes on standard output, so the table of the copies follows on standard error.
+pub async fn run(connection: &Connection, options: &ListArgs) -> Result<(), CliError> {
+    let (client, nodes) = (&connection.client, &options.nodes);
+    if options.copies {
+        let listed = client.list_objects(Kind::ClusterImage, &Query::all()).await?.items;
+        let kept = Vec::from_iter(listed.iter().filter_map(ClusterImage::read));
+        print(&images::copies(&kept, nodes).render(true))?;
+        warn_of_unavailable(&kept);
+        return Ok(());
+    }
+    let (unpacked, kept) = tokio::join!(client.list_images(nodes.clone()), loaded_images::visible(client));
+    let copies = images::copies(&kept, nodes);
+    let printed = print_images(&unpacked?, if copies.is_empty() { NO_IMAGES } else { "no node has unpacked an image" });
+    if !copies.is_empty() {
+        print_stderr!("\nthe cluster keeps:\n{}", copies.render(true).trim_end());
+    }
+    warn_of_unavailable(&kept);
+    printed
+}
+
+fn warn_of_unavailable(kept: &[ClusterImage]) {
+    for sentence in kept.iter().filter_map(images::unavailable) {
+        print_warning!("{sentence}");
+    }
+}

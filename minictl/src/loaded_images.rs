@@ -1,0 +1,49 @@
+//! Reads the records of the images that belong to the cluster, for commands that only add a remark about them.
+
+use std::collections::BTreeSet;
+
+use minipod_client::{Client, Query};
+use minipod_cluster_images::{ClusterImage, object_name};
+use minipod_proto::v1::{Node, Pod};
+use minipod_proto::{Kind, Resource};
+
+use crate::console::print_warning;
+use crate::view::images;
+
+/// There are none for a user who may not list them, or with an API server of an earlier release.
+pub async fn visible(client: &Client) -> Vec<ClusterImage> {
+    let listed = client.list_objects(Kind::ClusterImage, &Query::all()).await.map(|list| list.items);
+    listed.unwrap_or_default().iter().filter_map(ClusterImage::read).collect()
+}
+
+/// The id of the image that `name` stands for, if it has this digest as its id or as that of a manifest, and has a copy.
+pub async fn cluster_id_of(client: &Client, name: &str, digest: &str) -> Option<String> {
+    let image = ClusterImage::read(&client.get_object(Kind::ClusterImage, "", &object_name(name)).await.ok()?)?;
+    let version = image.named_by(name).into_iter().find(|version| version.digests().any(|own| own == digest))?;
+    images::has_copy(&image, version).then(|| version.id.clone())
+}
+
+async fn nodes(client: &Client) -> Vec<Node> {
+    client.list::<Node>(&Query::all()).await.map(|list| list.items).unwrap_or_default()
+}
+
+/// The lines of `why` about the cluster's images that these pods wait for.
+pub async fn explain_waits(client: &Client, pods: &[Pod]) -> Vec<String> {
+    if pods.iter().all(|pod| images::failed_pulls(pod).is_empty()) {
+        return Vec::new();
+    }
+    let (kept, nodes) = tokio::join!(visible(client), nodes(client));
+    let node_of = |pod: &Pod| nodes.iter().find(|node| Some(node.name()) == pod.node_name());
+    let lines = BTreeSet::from_iter(pods.iter().flat_map(|pod| images::waits(pod, node_of(pod), &kept)));
+    Vec::from_iter(lines)
+}
+
+/// Warns if these nodes have the last copy of an image.
+pub async fn warn_of_last_copies(client: &Client, leaving: &[String]) {
+    let kept = visible(client).await;
+    if !kept.is_empty()
+        && let Some(sentence) = images::last_copies(&kept, leaving, &nodes(client).await)
+    {
+        print_warning!("{sentence}");
+    }
+}

@@ -1,0 +1,205 @@
+//! The copies of the images that belong to the cluster, and what follows from them for pods and nodes.
+
+use std::collections::BTreeSet;
+
+use minipod_cluster_images::{AVAILABLE, ClusterImage, ImageVersion, REDUNDANT, WANTED_COPIES};
+use minipod_proto::v1::{Node, Pod};
+use minipod_proto::{Resource, features};
+
+use super::table::Table;
+use super::text::size;
+use crate::container_states::waiting_state;
+
+/// The reasons of a container whose node has tried in vain to get the image.
+const FAILED_PULL: [&str; 3] = ["ErrImagePull", "ImagePullBackOff", "ErrImageNeverPull"];
+
+/// Twelve hexadecimal digits are enough to tell images apart.
+pub fn short_digest(digest: &str) -> String {
+    digest.strip_prefix("sha256:").unwrap_or(digest).chars().take(12).collect()
+}
+
+/// A row for each version. With `nodes`, only for the versions that one of them keeps.
+pub fn copies(images: &[ClusterImage], nodes: &[String]) -> Table {
+    let mut table = Table::new(&["IMAGE", "DIGEST", "VERSION", "ARCH", "SIZE", "COPIES", "NODES"]);
+    let or_dash = |text: String| if text.is_empty() { "-".to_owned() } else { text };
+    for image in images {
+        let is_wanted =
+            |version: &&ImageVersion| nodes.is_empty() || nodes.iter().any(|node| version.nodes.contains(node));
+        for version in image.status.versions.iter().rev().filter(is_wanted) {
+            table.row([
+                image.spec.image.clone(),
+                short_digest(&version.id),
+                if version.current { "current" } else { "older" }.to_owned(),
+                or_dash(version.architecture.clone()),
+                size(version.bytes()),
+                version.nodes.len().to_string(),
+                or_dash(version.nodes.join(",")),
+            ]);
+        }
+    }
+    table
+}
+
+/// Whether nodes can fetch a version. The condition does not say which version it means, so it counts for all.
+pub fn has_copy(image: &ClusterImage, version: &ImageVersion) -> bool {
+    let is_about_another = image.status.versions.iter().any(|other| other.nodes.is_empty());
+    !version.nodes.is_empty() && (image.lacks(AVAILABLE).is_none() || is_about_another)
+}
+
+/// Whether a pod's reference stands for an image of the cluster that has a copy.
+pub fn is_kept(images: &[ClusterImage], reference: &str) -> bool {
+    images.iter().any(|image| image.named_by(reference).iter().any(|version| has_copy(image, version)))
+}
+
+/// A sentence about an image that no node can fetch, with the remedies.
+pub fn unavailable(image: &ClusterImage) -> Option<String> {
+    let (name, reason) = (&image.spec.image, &image.lacks(AVAILABLE)?.message);
+    Some(format!(
+        "image {name} is not available: {reason}. Start a node that keeps it, load it again, or run minictl backup \
+         restore latest --cluster. To give it up: minictl image rm {name}"
+    ))
+}
+
+fn can_keep(node: &Node) -> bool {
+    node.status().declared_features.iter().any(|feature| feature == features::CLUSTER_IMAGES)
+}
+
+/// The warning of `minictl check`. One copy is all that a cluster of one node can have.
+pub fn problem<'a>(image: &ClusterImage, nodes: impl Iterator<Item = &'a Node>) -> Option<String> {
+    unavailable(image).or_else(|| {
+        let reason = &image.lacks(REDUNDANT)?.message;
+        let has_choice = nodes.filter(|node| can_keep(node)).nth(WANTED_COPIES - 1).is_some();
+        has_choice.then(|| format!("image {} has too few copies: {reason}", image.spec.image))
+    })
+}
+
+/// The images that a pod's node has failed to get, each with its pull policy.
+pub fn failed_pulls(pod: &Pod) -> Vec<(&str, &str)> {
+    let statuses = pod.status().init_container_statuses.iter().chain(&pod.status().container_statuses);
+    let failed =
+        statuses.filter(|status| waiting_state(status).is_some_and(|state| FAILED_PULL.contains(&&*state.reason)));
+    let containers = failed.filter_map(|status| pod.spec().container(&status.name));
+    containers.map(|container| (&*container.image, &*container.image_pull_policy)).collect()
+}
+
+/// A sentence for each image of the cluster that a pod waits for.
+pub fn waits(pod: &Pod, node: Option<&Node>, images: &[ClusterImage]) -> Vec<String> {
+    let explain = |(reference, policy): (&str, &str)| {
+        let image = images.iter().find(|image| !image.named_by(reference).is_empty())?;
+        let belongs = format!("image {} belongs to the cluster", image.spec.image);
+        if let Some(old) = node.filter(|node| !can_keep(node)).map(Resource::name) {
+            return Some(format!("{belongs}, but the agent of node {old} is too old to fetch it: load it again"));
+        }
+        if policy == "Always" && !reference.contains("sha256:") {
+            return Some(format!("{belongs}, but imagePullPolicy Always asks a registry: set IfNotPresent"));
+        }
+        let keepers = BTreeSet::from_iter(image.named_by(reference).into_iter().flat_map(|version| &version.nodes));
+        let keepers = Vec::from_iter(keepers.into_iter().map(String::as_str)).join(", ");
+        let fetched = format!("{belongs}; the node's next attempt fetches it from {keepers}");
+        if is_kept(std::slice::from_ref(image), reference) { Some(fetched) } else { unavailable(image) }
+    };
+    failed_pulls(pod).into_iter().filter_map(explain).collect()
+}
+
+/// A sentence about the images that have a copy on the `leaving` nodes, and on no other node that is ready.
+pub fn last_copies(images: &[ClusterImage], leaving: &[String], nodes: &[Node]) -> Option<String> {
+    let ready = BTreeSet::from_iter(nodes.iter().filter(|node| node.is_ready()).map(Resource::name));
+    let is_last = |version: &ImageVersion| {
+        let (going, staying): (Vec<_>, Vec<_>) = version.nodes.iter().partition(|node| leaving.contains(node));
+        !going.is_empty() && !staying.iter().any(|node| ready.contains(node.as_str()))
+    };
+    let names = images.iter().filter(|image| image.status.versions.iter().any(is_last)).map(|image| &*image.spec.image);
+    let names = Vec::from_iter(names).join(", ");
+    (!names.is_empty()).then(|| {
+        format!(
+            "the last copy of these images is on {}: {names}. Without it, only a backup of the cluster or a new load \
+             brings them back",
+            leaving.join(", ")
+        )
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use minipod_proto::v1::{Condition, Object, Time};
+    use minipod_proto::{Kind, manifest};
+
+    use super::*;
+
+    /// `web:1` on these nodes, with this condition false.
+    fn image(nodes: &str, lack: &str) -> ClusterImage {
+        let mut image = ClusterImage::new("docker.io/library/web:1");
+        let nodes = nodes.split_whitespace().map(str::to_owned).collect();
+        image.status.versions.push(ImageVersion {
+            id: "sha256:abc".into(),
+            current: true,
+            nodes,
+            ..Default::default()
+        });
+        let (r#type, status, message) = (lack.into(), "False".into(), "REASON".into());
+        image.status.conditions.push(Condition { r#type, status, message, ..Default::default() });
+        image
+    }
+
+    /// The node `old` has an earlier release, and `off` is not ready.
+    fn node(name: &str) -> Node {
+        let mut node = Node::default();
+        node.meta_mut().name = name.into();
+        node.status_mut().declared_features.extend((name != "old").then(|| features::CLUSTER_IMAGES.to_owned()));
+        let ready = if name == "off" { "False" } else { "True" };
+        node.status_mut().set_condition("Ready", ready, "", "", Time::from_unix(1, 0));
+        node
+    }
+
+    fn assert_says(sentence: Option<String>, want: &str) {
+        let sentence = sentence.unwrap_or_else(|| "nothing".to_owned());
+        assert!(sentence.contains(want), "want {want:?}: {sentence}");
+    }
+
+    #[test]
+    fn check_wants_two_copies_only_where_two_nodes_can_keep_them() {
+        for (lack, nodes, want) in [
+            ("", "a b", "nothing"),
+            (REDUNDANT, "a", "nothing"),
+            (REDUNDANT, "a old", "nothing"),
+            (REDUNDANT, "a off", "too few copies: REASON"),
+            (AVAILABLE, "a", "not available: REASON"),
+        ] {
+            assert_says(problem(&image("a", lack), Vec::from_iter(nodes.split(' ').map(node)).iter()), want);
+        }
+    }
+
+    #[test]
+    fn why_names_the_obstacle_between_a_pod_and_its_image() {
+        for (reference, policy, reason, on, lack, want) in [
+            ("web:1", "Never", "ErrImagePull", "b", "", "fetches it from a"),
+            ("web:1", "Always", "ImagePullBackOff", "b", "", "set IfNotPresent"),
+            ("web@sha256:abc", "Always", "ErrImagePull", "b", AVAILABLE, "backup restore latest --cluster"),
+            ("web:1", "Never", "ErrImageNeverPull", "old", "", "node old is too old"),
+            ("web:2", "Never", "ErrImagePull", "b", "", "nothing"),
+            ("web:1", "Always", "CrashLoopBackOff", "b", "", "nothing"),
+        ] {
+            let text = format!(
+                "{{spec: {{containers: [{{name: app, image: '{reference}', imagePullPolicy: {policy}}}]}}, \
+                 status: {{containerStatuses: [{{name: app, state: {{waiting: {{reason: {reason}}}}}}}]}}}}"
+            );
+            let pod = Object::from_json(Kind::Pod, manifest::parse_value(&text).expect("YAML")).expect("an object");
+            assert_says(waits(pod.as_pod().expect("a pod"), Some(&node(on)), &[image("a", lack)]).pop(), want);
+        }
+    }
+
+    #[test]
+    fn a_copy_is_the_last_one_if_no_ready_node_has_another() {
+        for (keepers, leaving, want) in [
+            ("a", "a", "is on a: docker.io/library/web:1"),
+            ("a off", "a", "is on a:"),
+            ("a b", "a b", "is on a, b:"),
+            ("a b", "a", "nothing"),
+            ("off", "a", "nothing"),
+            ("", "a", "nothing"),
+        ] {
+            let leaving = Vec::from_iter(leaving.split(' ').map(str::to_owned));
+            assert_says(last_copies(&[image(keepers, "")], &leaving, &["a", "b", "off"].map(node)), want);
+        }
+    }
+}
