@@ -24,6 +24,12 @@ pub const TEMPLATE: &str = "selector: {matchLabels: {app: a}}, \
 /// A mutating webhook for the writes of the controllers.
 pub type Webhook = Box<dyn FnMut(&mut Object)>;
 
+/// Looks at a cluster between two plans.
+pub type Observer = Box<dyn FnMut(&mut Cluster)>;
+
+/// Says why admission refuses an object that a controller creates.
+pub type Admission = fn(&Cluster, &Object) -> Option<&'static str>;
+
 /// The results of a plan's writes.
 #[derive(Default)]
 struct Results {
@@ -45,6 +51,9 @@ pub struct Cluster {
     /// On average, one in this many writes of the controllers is lost. 0: no write is lost.
     pub loses_every: u32,
     pub webhook: Option<Webhook>,
+    pub admission: Option<Admission>,
+    /// Runs after each plan with writes.
+    pub after_writes: Option<Observer>,
     /// The reasons of the normal events.
     pub reasons: Vec<&'static str>,
     /// The messages of the warning events.
@@ -133,6 +142,10 @@ impl Cluster {
     /// Creates an object of a controller, as the API server does.
     fn create_counted(&mut self, wanted: &Object, counting: &Counting, brake: &Brake, results: &mut Results) {
         let stored = self.mutated(wanted);
+        if let Some(refusal) = self.admission.and_then(|admission| admission(self, &stored)) {
+            results.refusal = Some(refusal.to_owned());
+            return;
+        }
         results.refusal = counting.check(wanted, &stored).err();
         if results.refusal.is_none() || !brake.needs_dry_run() {
             results.effects.push(WriteEffect::of_creation(wanted, &stored, counting));
@@ -227,6 +240,7 @@ impl Cluster {
         self.timers.extend(plan.again_at.map(|time| (task.clone(), time)));
         self.reasons.extend(plan.events.iter().map(|(reason, _)| *reason));
         self.warnings.extend(plan.warning.map(|(_, message)| message));
+        let has_writes = !plan.writes.is_empty();
         let results = self.write(plan.writes, &counting, &brake);
         brake.learn(results.effects, self.now);
         if let Some(refusal) = results.refusal {
@@ -237,6 +251,19 @@ impl Cluster {
             self.due.insert(task.clone());
         }
         self.brakes.insert(task, brake);
+        if let Some(mut observer) = self.after_writes.take_if(|_| has_writes) {
+            observer(self);
+            self.after_writes = Some(observer);
+        }
+    }
+
+    /// Loses all that is not stored, as a killed API server does.
+    pub fn restart(&mut self) {
+        (self.triggers, self.due, self.timers, self.brakes, self.refusals) = Default::default();
+        self.steady_since_ms = self.now.unix_ms();
+        for object in self.objects.0.values() {
+            self.due.extend(self.triggers.after(&self.objects, None, Some(object)));
+        }
     }
 
     /// The number of objects of a kind that the controllers have created.

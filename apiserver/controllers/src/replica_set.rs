@@ -3,7 +3,7 @@
 use std::cmp::Reverse;
 
 use minipod_api_types::{ReplicaSetStatus, SpecAndStatus, WorkloadFields, template};
-use minipod_proto::{Kind, Resource, v1::Object};
+use minipod_proto::{Kind, Resource, releases::READY_LIMIT, v1::Object};
 
 use crate::{
     Conditions, ControllerPlan, PlanContext, SharedObject,
@@ -50,6 +50,10 @@ pub(crate) fn plan<T: SpecAndStatus>(set: &ReconciledObject<T>, context: &PlanCo
         let ready = if order.cannot_wake { 0 } else { stated };
         (status.replicas, status.fully_labeled_replicas) = (stated, stated);
         (status.ready_replicas, status.available_replicas) = (ready, ready);
+    }
+    if let Some(limit) = set.meta().annotations.get(READY_LIMIT).and_then(|text| text.parse::<u32>().ok()) {
+        status.ready_replicas = status.ready_replicas.min(limit.into());
+        status.available_replicas = status.available_replicas.min(limit.into());
     }
     set.set_status(with_conditions(&status, conditions), plan);
 

@@ -11,6 +11,7 @@ use minipod_proto::{
 use crate::{
     ClusterView,
     collector::{self, FOREGROUND, ORPHAN},
+    deployment::WatchedSets,
     endpoints,
     job::TRACKING,
     quota,
@@ -50,6 +51,7 @@ pub enum ControllerTask {
 pub struct Triggers {
     selectors: SelectorIndex,
     sources: SourceIndex,
+    releases: WatchedSets,
 }
 
 impl Triggers {
@@ -111,6 +113,7 @@ impl Triggers {
         tasks.extend(endpoints::triggers::after(view, kind, before, after));
         tasks.extend(sleep::triggers::after(view, kind, before, after, has_new_spec));
         tasks.extend(self.sources.after(kind, before, after, has_new_spec));
+        tasks.extend(self.releases.after(kind, before, after));
         collect(view, kind, (before, after), &mut tasks);
         tasks
     }

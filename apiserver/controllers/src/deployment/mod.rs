@@ -1,8 +1,10 @@
 //! Moves the pods of a Deployment from its old ReplicaSets to the *new* ReplicaSet, which has the Deployment's current
 //! template.
 //!
-//! The annotations and conditions are those that `kubectl rollout` reads.
+//! The annotations and conditions are those that `kubectl rollout` reads. The module [`release`] adds the rules for
+//! guarded releases.
 
+mod release;
 mod scaling;
 mod status;
 #[cfg(test)]
@@ -10,9 +12,19 @@ mod tests;
 
 use std::collections::BTreeMap;
 
-use minipod_api_types::{Deployment, DeploymentStrategyType, KindContent, ReplicaSet, ReplicaSetSpec, template};
-use minipod_proto::{Kind, v1::ObjectMeta};
-use scaling::{Limits, Size};
+use minipod_api_types::{
+    Deployment, DeploymentStrategyType, KindContent, ReplicaSet, ReplicaSetSpec,
+    release_sources::{COPIES, PINNED_IMAGES},
+    template,
+};
+use minipod_proto::{
+    Kind,
+    releases::{self, ReleasePhase, ReleaseVerdict},
+    v1::ObjectMeta,
+};
+use release::GuardedRelease;
+pub(crate) use release::WatchedSets;
+use scaling::{Limits, PodCounts, Size};
 use serde_json::{Value as Json, json};
 
 use crate::{
@@ -37,6 +49,9 @@ const DESIRED: &str = "deployment.kubernetes.io/desired-replicas";
 const MAX: &str = "deployment.kubernetes.io/max-replicas";
 /// Maximum number of former revisions that a ReplicaSet lists in [`HISTORY`].
 const HISTORY_LENGTH: usize = 100;
+/// The annotations that a Deployment does not pass on to its new ReplicaSet, besides [`OURS`].
+const NOT_PASSED_ON: [&str; 5] =
+    ["kubectl.kubernetes.io/last-applied-configuration", releases::RECORD, releases::ENFORCED, COPIES, PINNED_IMAGES];
 
 /// The ReplicaSet for the Deployment's current template.
 enum NewSet {
@@ -48,10 +63,26 @@ enum NewSet {
     Missing(String),
 }
 
+/// The state of a rollout in one plan.
+struct RolloutFacts<'a> {
+    deployment: &'a StoredDeployment,
+    limits: Limits,
+    /// `None` if the Deployment is not guarded.
+    release: Option<GuardedRelease>,
+}
+
+impl RolloutFacts<'_> {
+    fn counts(&self, sets: &[StoredReplicaSet], index: usize) -> PodCounts {
+        self.release.as_ref().map_or_else(|| PodCounts::of(sets[index].status()), |release| release.counts[index])
+    }
+}
+
 pub(crate) fn plan(deployment: &StoredDeployment, context: &PlanContext, plan: &mut ControllerPlan) {
     let Some(owned) = deployment.adopt_children((context.view, Kind::ReplicaSet), |_| true, plan) else { return };
     let Some(mut sets) = StoredReplicaSet::read_all(owned, plan) else { return };
-    sets.sort_by_key(|set| created_ms(&set.object));
+    // The pods of the last good revision go last.
+    let stable = ReleaseVerdict::of(deployment.meta()).map(|verdict| verdict.stable).unwrap_or_default();
+    sets.sort_by_key(|set| (set.name() == stable, created_ms(&set.object)));
     let spec = deployment.spec();
     let found = find_new(deployment, &sets, context);
     let new = match found {
@@ -61,7 +92,13 @@ pub(crate) fn plan(deployment: &StoredDeployment, context: &PlanContext, plan: &
     let old = || sets.iter().enumerate().filter(|(index, _)| Some(*index) != new).map(|(_, set)| set);
     let next_revision = old().map(|set| number(set, REVISION)).max().unwrap_or(0).saturating_add(1);
     let revision = new.map(|new| number(&sets[new], REVISION).max(next_revision));
-    let limits = Limits::of(spec);
+    let wanted = || match &found {
+        NewSet::Equal(index) | NewSet::Altered(index) => sets[*index].name().to_owned(),
+        NewSet::Missing(hash) => set_name(deployment, hash),
+    };
+    let release = GuardedRelease::of(deployment, &sets, wanted, context, plan);
+    let rollout = RolloutFacts { deployment, limits: Limits::of(spec), release };
+    let (limits, release) = (&rollout.limits, rollout.release.as_ref());
     let alteration = new.filter(|_| matches!(found, NewSet::Altered(_))).map(|index| {
         format!(
             "a mutating webhook or policy, or a user, has changed the template of replica set {}: the pods get that \
@@ -69,13 +106,15 @@ pub(crate) fn plan(deployment: &StoredDeployment, context: &PlanContext, plan: &
             sets[index].name()
         )
     });
-    let is_complete =
-        status::write(deployment, &sets, new.zip(revision), alteration.as_deref(), &limits, context, plan);
+    let is_complete = status::write(&rollout, &sets, new.zip(revision), alteration.as_deref(), context, plan);
     // Warn only together with a new status, so that a Deployment at rest writes no events.
     if let Some(message) = alteration
         && !plan.writes.is_empty()
     {
-        plan.warning = Some((status::TEMPLATE_CHANGED, message));
+        plan.warning.get_or_insert((status::TEMPLATE_CHANGED, message));
+    }
+    if release.is_some_and(GuardedRelease::is_unsaved) {
+        return;
     }
     // The next step depends on the counts in the ReplicaSets' statuses. So wait until each status reflects the latest
     // spec of its ReplicaSet.
@@ -84,26 +123,36 @@ pub(crate) fn plan(deployment: &StoredDeployment, context: &PlanContext, plan: &
         return;
     }
 
-    let mut sizes: Vec<Size> = sets.iter().map(size).collect();
+    let mut sizes: Vec<Size> = (0..sets.len()).map(|index| size(&sets[index], rollout.counts(&sets, index))).collect();
     let recreates = spec.strategy.r#type == DeploymentStrategyType::Recreate;
     let is_rescaled = |set: &StoredReplicaSet| {
-        size(set).replicas > 0
+        set.spec().replicas > 0
             && set.meta().annotations.get(DESIRED).is_some_and(|was| *was != limits.replicas.to_string())
     };
-    if spec.paused || sets.iter().any(is_rescaled) {
-        scaling::rescale(&mut sizes, new, &limits, recreates);
-    } else if recreates && old().any(|set| size(set).replicas > 0 || has_pods(set, context)) {
-        sizes.iter_mut().enumerate().filter(|(index, _)| Some(*index) != new).for_each(|(_, size)| size.replicas = 0);
+    let way_back = release.and_then(|release| release.way_back(&sets, spec.paused));
+    let is_left = |index: &usize| Some(*index) != way_back.or(new);
+    let left = || (0..sets.len()).filter(is_left);
+    if way_back.is_none() && (spec.paused || sets.iter().any(is_rescaled)) {
+        scaling::rescale(&mut sizes, new, limits, recreates);
+    } else if recreates && left().any(|index| sizes[index].replicas > 0 || has_pods(&sets[index], context)) {
+        left().for_each(|index| sizes[index].replicas = 0);
+    } else if let Some(stable) = way_back {
+        scaling::go_back(&mut sizes, stable, limits);
     } else if let Some(new) = new {
-        scaling::roll(&mut sizes, new, &limits);
+        scaling::roll(&mut sizes, new, limits);
     } else if let NewSet::Missing(hash) = &found {
-        return create(deployment, hash, next_revision, scaling::room(&sizes, 0, &limits), &limits, plan);
+        return create(&rollout, hash, next_revision, scaling::room(&sizes, 0, limits), plan);
     }
     for (index, (set, size)) in sets.iter().zip(&sizes).enumerate() {
-        update(deployment, set, size.replicas, revision.filter(|_| Some(index) == new), &limits, plan);
+        update(&rollout, set, size.replicas, revision.filter(|_| Some(index) == new), plan);
     }
-    if is_complete || spec.paused {
-        delete_history(old().collect(), spec.revision_history_limit(), plan);
+    if is_complete || spec.paused || release.is_some_and(|release| release.phase() == ReleasePhase::RolledBack) {
+        let history = old().filter(|set| !release.is_some_and(|release| release.is_stable(set)));
+        // helm 3 takes the oldest ReplicaSet with the Deployment's template for the new one, whatever its sources are.
+        let released = new.map(|new| &sets[new]).filter(|new| release.is_some_and(|release| release.is_stable(new)));
+        let (twins, history) = history.partition(|set| released.is_some_and(|new| has_same_template(new, set)));
+        delete_history(twins, 0, plan);
+        delete_history(history, spec.revision_history_limit(), plan);
     }
 }
 
@@ -112,7 +161,12 @@ pub(crate) fn plan(deployment: &StoredDeployment, context: &PlanContext, plan: &
 fn find_new(deployment: &StoredDeployment, sets: &[StoredReplicaSet], context: &PlanContext) -> NewSet {
     let template = deployment.template();
     let wanted = without_hash(template);
-    if let Some(index) = sets.iter().position(|set| without_hash(set.template()) == wanted) {
+    let mut equal = (0..sets.len()).filter(|index| without_hash(sets[*index].template()) == wanted);
+    // Revisions with sources share their template. The one that runs stays, also when the guard is removed.
+    let has_sources =
+        |set: &StoredReplicaSet| [COPIES, PINNED_IMAGES].iter().any(|name| set.meta().annotations.contains_key(*name));
+    let rank = |index: &usize| (sets[*index].spec().replicas > 0, number(&sets[*index], REVISION));
+    if let Some(index) = if sets.iter().any(has_sources) { equal.max_by_key(rank) } else { equal.next() } {
         return NewSet::Equal(index);
     }
     // A ReplicaSet of another owner may already have the name.
@@ -135,6 +189,10 @@ fn set_name(deployment: &StoredDeployment, hash: &str) -> String {
     name_with_suffix(deployment.name(), hash, 253)
 }
 
+fn has_same_template(left: &StoredReplicaSet, right: &StoredReplicaSet) -> bool {
+    without_hash(left.template()) == without_hash(right.template())
+}
+
 /// A Deployment's template has the label too if a user has copied the labels of a pod.
 fn without_hash(template: &Json) -> Json {
     let mut template = template.clone();
@@ -154,10 +212,10 @@ fn number(set: &StoredReplicaSet, annotation: &str) -> i64 {
     set.meta().annotations.get(annotation).and_then(|text| text.parse().ok()).unwrap_or(0)
 }
 
-fn size(set: &StoredReplicaSet) -> Size {
+fn size(set: &StoredReplicaSet, counts: PodCounts) -> Size {
     let replicas = set.spec().replicas;
     // The status of a ReplicaSet still counts the pods that it is about to delete.
-    let available = set.status().available_replicas.min(replicas);
+    let available = counts.available.min(replicas);
     Size { replicas, available, former_max: i32::try_from(number(set, MAX)).map_or(0, i64::from) }
 }
 
@@ -173,7 +231,7 @@ fn note_size(annotations: &mut BTreeMap<String, String>, limits: &Limits) {
 
 /// Gives the new ReplicaSet its revision, and the user's annotations such as the cause of the change.
 fn note_revision(annotations: &mut BTreeMap<String, String>, deployment: &StoredDeployment, revision: i64) {
-    let is_copied = |name: &str| !name.starts_with(OURS) && name != "kubectl.kubernetes.io/last-applied-configuration";
+    let is_copied = |name: &str| !name.starts_with(OURS) && !NOT_PASSED_ON.contains(&name);
     annotations.extend(deployment.meta().annotations.clone().into_iter().filter(|(name, _)| is_copied(name)));
     if let Some(former) = annotations.insert(REVISION.to_owned(), revision.to_string())
         && former != revision.to_string()
@@ -184,22 +242,17 @@ fn note_revision(annotations: &mut BTreeMap<String, String>, deployment: &Stored
     }
 }
 
-/// `kubectl rollout undo` replaces the Deployment's annotations by those of an old ReplicaSet. Sleep is no part of a
-/// revision, so every ReplicaSet has the present settings.
-fn note_sleep(annotations: &mut BTreeMap<String, String>, deployment: &StoredDeployment) {
-    annotations.retain(|name, _| !sleep::is_setting(name));
-    let present = deployment.meta().annotations.iter().filter(|(name, _)| sleep::is_setting(name));
+/// `kubectl rollout undo` replaces the Deployment's annotations by those of an old ReplicaSet. Sleep and the guard
+/// are no part of a revision, so every ReplicaSet has the present settings.
+fn note_settings(annotations: &mut BTreeMap<String, String>, deployment: &StoredDeployment) {
+    let is_setting = |name: &str| sleep::is_setting(name) || releases::SETTINGS.contains(&name);
+    annotations.retain(|name, _| !is_setting(name));
+    let present = deployment.meta().annotations.iter().filter(|(name, _)| is_setting(name));
     annotations.extend(present.map(|(name, value)| (name.clone(), value.clone())));
 }
 
-fn create(
-    deployment: &StoredDeployment,
-    hash: &str,
-    revision: i64,
-    replicas: i64,
-    limits: &Limits,
-    plan: &mut ControllerPlan,
-) {
+fn create(rollout: &RolloutFacts, hash: &str, revision: i64, replicas: i64, plan: &mut ControllerPlan) {
+    let RolloutFacts { deployment, limits, release } = rollout;
     let mut template = deployment.template().clone();
     let mut selector = deployment.spec().selector().clone();
     let mut labels = template::labels(&template);
@@ -215,6 +268,7 @@ fn create(
     let mut meta = ObjectMeta { name: set_name(deployment, hash), labels, ..deployment.child_metadata() };
     note_revision(&mut meta.annotations, deployment, revision);
     note_size(&mut meta.annotations, limits);
+    release::note_ready_limit(release.as_ref(), &meta.name, limits, &mut meta.annotations);
     let message = format!("created replica set {} with {replicas} replicas", meta.name);
     plan.events.push(scaling_event(&meta.name, 0, replicas, message));
     let min_ready_seconds = deployment.spec().min_ready_seconds;
@@ -232,19 +286,20 @@ fn scaling_event(set: &str, before: i64, after: i64, message: String) -> (&'stat
 /// Plans to write the replicas, annotations and `minReadySeconds` of a ReplicaSet, if they have changed. `revision` is
 /// given only for the new ReplicaSet.
 fn update(
-    deployment: &StoredDeployment,
+    rollout: &RolloutFacts,
     set: &StoredReplicaSet,
     replicas: i64,
     revision: Option<i64>,
-    limits: &Limits,
     plan: &mut ControllerPlan,
 ) {
-    let (mut meta, before) = (set.meta().clone(), size(set).replicas);
+    let RolloutFacts { deployment, limits, release } = rollout;
+    let (mut meta, before) = (set.meta().clone(), set.spec().replicas);
     if replicas != before || replicas > 0 {
         note_size(&mut meta.annotations, limits);
     }
     revision.into_iter().for_each(|revision| note_revision(&mut meta.annotations, deployment, revision));
-    note_sleep(&mut meta.annotations, deployment);
+    note_settings(&mut meta.annotations, deployment);
+    release::note_ready_limit(release.as_ref(), set.name(), limits, &mut meta.annotations);
     let min_ready_s =
         if revision.is_some() { deployment.spec().min_ready_seconds } else { set.spec().min_ready_seconds };
     if replicas == before && meta == *set.meta() && min_ready_s == set.spec().min_ready_seconds {
@@ -264,7 +319,7 @@ fn delete_history(mut old: Vec<&StoredReplicaSet>, limit: i64, plan: &mut Contro
     old.retain(|set| !set.is_terminating());
     old.sort_by_key(|set| number(set, REVISION));
     for set in &old[..old.len().saturating_sub(count_to_usize(limit))] {
-        if size(set).replicas == 0 && set.status().replicas == 0 {
+        if set.spec().replicas == 0 && set.status().replicas == 0 {
             plan.writes.push(PlannedWrite::Delete(ObjectRef::unchanged(&set.object), Propagation::Background));
         }
     }

@@ -2,7 +2,7 @@
 
 use std::cmp::Reverse;
 
-use minipod_api_types::DeploymentSpec;
+use minipod_api_types::{DeploymentSpec, ReplicaSetStatus};
 
 /// The bounds within which a Deployment keeps its pods.
 pub(super) struct Limits {
@@ -33,6 +33,19 @@ impl Limits {
 
     pub fn min_available(&self) -> i64 {
         self.replicas - self.unavailable
+    }
+}
+
+/// The pods of one ReplicaSet that serve.
+#[derive(Clone, Copy)]
+pub(super) struct PodCounts {
+    pub ready: i64,
+    pub available: i64,
+}
+
+impl PodCounts {
+    pub fn of(status: &ReplicaSetStatus) -> PodCounts {
+        PodCounts { ready: status.ready_replicas, available: status.available_replicas }
     }
 }
 
@@ -71,6 +84,18 @@ pub(super) fn roll(sizes: &mut [Size], new: usize, limits: &Limits) {
     for (_, size) in sizes.iter_mut().enumerate().filter(|(index, _)| *index != new) {
         let available = size.replicas.min(spare_available.max(0));
         (size.replicas, spare_available) = (size.replicas - available, spare_available - available);
+    }
+}
+
+/// One step of the way back to the ReplicaSet `stable`. The others keep only the available pods that the Deployment
+/// cannot spare yet. Unlike [`roll`], this does not wait for pods of `stable` that are sick.
+pub(super) fn go_back(sizes: &mut [Size], stable: usize, limits: &Limits) {
+    let present = sizes[stable].replicas;
+    sizes[stable].replicas = present.min(limits.replicas) + room(sizes, present, limits);
+    let mut needed = (limits.min_available() - sizes[stable].available).max(0);
+    for (_, size) in sizes.iter_mut().enumerate().filter(|(index, _)| *index != stable) {
+        size.replicas = size.available.min(needed);
+        needed -= size.replicas;
     }
 }
 

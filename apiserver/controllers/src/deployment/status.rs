@@ -1,10 +1,17 @@
 //! Computes the status of a Deployment from the statuses of its ReplicaSets.
 
 use minipod_api_types::DeploymentStatus;
-use minipod_proto::{Kind, sleep::State};
+use minipod_proto::{
+    Kind,
+    releases::{self, ReleasePhase},
+    sleep::State,
+};
 use serde_json::json;
 
-use super::{REVISION, StoredDeployment, StoredReplicaSet, scaling::Limits};
+use super::{
+    REVISION, RolloutFacts, StoredDeployment, StoredReplicaSet,
+    release::{self, GuardedRelease},
+};
 use crate::{
     Conditions, ControllerPlan, PlanContext, PlannedWrite,
     owner::{document, is_same_but_for_zeros},
@@ -15,6 +22,7 @@ use crate::{
 const FAILURE: &str = "ReplicaFailure";
 const PROGRESSING: &str = "Progressing";
 const FINISHED: &str = "NewReplicaSetAvailable";
+const UPDATED: &str = "ReplicaSetUpdated";
 const TIMED_OUT: &str = "ProgressDeadlineExceeded";
 const PAUSED: &str = "DeploymentPaused";
 /// The type and the reason of a condition, and the reason of its event.
@@ -24,18 +32,19 @@ pub(super) const TEMPLATE_CHANGED: &str = "TemplateChanged";
 /// has the new ReplicaSet's index in `sets`, and its revision. `alteration` is the message for a new ReplicaSet whose
 /// template differs from the Deployment's.
 pub(super) fn write(
-    deployment: &StoredDeployment,
+    facts: &RolloutFacts,
     sets: &[StoredReplicaSet],
     new: Option<(usize, i64)>,
     alteration: Option<&str>,
-    limits: &Limits,
     context: &PlanContext,
     plan: &mut ControllerPlan,
 ) -> bool {
+    let (deployment, limits, release) = (facts.deployment, &facts.limits, facts.release.as_ref());
+    let is_released = release.is_none_or(|release| release.phase() == ReleasePhase::Released);
     let all: i64 = sets.iter().map(|set| set.status().replicas).sum();
     let wanted: i64 = sets.iter().map(|set| set.spec().replicas).sum();
-    let ready: i64 = sets.iter().map(|set| set.status().ready_replicas).sum();
-    let available: i64 = sets.iter().map(|set| set.status().available_replicas).sum();
+    let ready: i64 = (0..sets.len()).map(|index| facts.counts(sets, index).ready).sum();
+    let available: i64 = (0..sets.len()).map(|index| facts.counts(sets, index).available).sum();
     let updated = new.map_or(0, |(new, _)| sets[new].status().replicas);
     let counts = DeploymentStatus {
         observed_generation: deployment.meta().generation,
@@ -47,11 +56,13 @@ pub(super) fn write(
         terminating_replicas: Some(sets.iter().map(|set| set.status().terminating_replicas()).sum()),
         ..DeploymentStatus::default()
     };
-    let is_complete = new.is_some() && [all, updated, available].iter().all(|count| *count == limits.replicas);
+    let is_complete =
+        is_released && new.is_some() && [all, updated, available].iter().all(|count| *count == limits.replicas);
 
     let mut conditions = Conditions::of(deployment.status_json(), context.now, Some("lastUpdateTime"));
     let mut old = sets.iter().enumerate().filter(|(index, _)| new.is_none_or(|(new, _)| new != *index));
-    let is_outdated = new.is_none() || old.any(|(_, set)| set.spec().replicas > 0 || set.status().replicas > 0);
+    let is_outdated =
+        !is_released || new.is_none() || old.any(|(_, set)| set.spec().replicas > 0 || set.status().replicas > 0);
     let rollout = Rollout { replicas: limits.replicas, is_outdated, is_complete };
     let pods = || sets.iter().flat_map(|set| set.children(context.view, Kind::Pod)).collect();
     let of_sleep = sleep::next_status(deployment, rollout, pods, context, plan);
@@ -68,12 +79,29 @@ pub(super) fn write(
     let mut meta = deployment.meta().clone();
     meta.annotations.extend(new.map(|(_, revision)| (REVISION.to_owned(), revision.to_string())));
     let has_new_revision = meta != *deployment.meta();
+    release::note_record(release, &mut meta.annotations);
     let name = new.map_or("the new replica set".to_owned(), |(new, _)| format!("replica set {}", sets[new].name()));
     let has_new_template = new.is_none() && deployment.status().observed_generation != counts.observed_generation;
     let has_moved = has_new_revision || has_new_template || has_progressed(deployment.status(), &counts);
     let is_only_scaled = new.is_some() && all == updated && !has_new_revision;
-    let progress = Progress { is_complete, has_moved, is_only_scaled };
-    note_progress(deployment, &name, progress, &mut conditions, context, plan);
+    let is_judged = release.is_some_and(|release| release.is_judged);
+    if let Some(failed) = release.filter(|release| release.phase().has_failed()) {
+        // kubectl, helm 4, Flux and Argo CD take no other reason for a failure.
+        conditions.set(PROGRESSING, "False", TIMED_OUT, &failed.message());
+    } else {
+        // The result of the previous release must not count for this one. That may be a failure with a guard that is
+        // removed now.
+        let was_failed = || conditions.get(releases::CONDITION)["status"] == "False";
+        if release.map_or_else(was_failed, GuardedRelease::is_news) {
+            conditions.renew(PROGRESSING, "True", UPDATED, &format!("{name} makes progress"));
+        }
+        let progress = Progress { is_complete, has_moved, is_only_scaled, is_judged };
+        note_progress(deployment, &name, progress, &mut conditions, context, plan);
+    }
+    match release {
+        Some(release) => release.report(&mut conditions, plan),
+        None => conditions.remove(releases::CONDITION),
+    }
 
     let mut of_sets = sets.iter().rev().flat_map(|set| &set.status().conditions);
     match of_sets.find(|condition| condition.r#type == FAILURE && condition.status == "True") {
@@ -86,7 +114,7 @@ pub(super) fn write(
     }
     of_sleep.write(&mut conditions);
     let status = with_conditions(&counts, conditions);
-    if has_new_revision || !is_same_but_for_zeros(deployment.status_json(), &status) {
+    if meta != *deployment.meta() || !is_same_but_for_zeros(deployment.status_json(), &status) {
         let content = json!({"spec": deployment.spec_json(), "status": status});
         plan.writes.push(PlannedWrite::Status(document(Kind::Deployment, meta, content)));
     }
@@ -107,6 +135,8 @@ struct Progress {
     is_complete: bool,
     has_moved: bool,
     is_only_scaled: bool,
+    /// See [`GuardedRelease::is_judged`].
+    is_judged: bool,
 }
 
 /// Sets the condition `Progressing`. Its `lastUpdateTime` is the time of the last progress.
@@ -118,7 +148,7 @@ fn note_progress(
     context: &PlanContext,
     plan: &mut ControllerPlan,
 ) {
-    let Progress { is_complete, has_moved, is_only_scaled } = progress;
+    let Progress { is_complete, has_moved, is_only_scaled, is_judged } = progress;
     let deadline_s = deployment.spec().progress_deadline_seconds();
     let reason = conditions.reason(PROGRESSING).to_owned();
     if deadline_s == i64::from(i32::MAX) {
@@ -131,17 +161,17 @@ fn note_progress(
     } else if is_complete || (is_only_scaled && reason == FINISHED) {
         return conditions.set(PROGRESSING, "True", FINISHED, &format!("{set} has replaced all old pods"));
     } else if has_moved || reason.is_empty() || reason == FINISHED {
-        conditions.renew(PROGRESSING, "True", "ReplicaSetUpdated", &format!("{set} makes progress"));
+        conditions.renew(PROGRESSING, "True", UPDATED, &format!("{set} makes progress"));
     } else if reason == PAUSED {
         conditions.renew(PROGRESSING, "Unknown", "DeploymentResumed", "the deployment is resumed");
     } else if reason == TIMED_OUT {
         return;
     } else if conditions.touched_at(PROGRESSING).is_some_and(|time| context.is_ahead(time)) {
-        conditions.renew(PROGRESSING, "True", "ReplicaSetUpdated", &format!("{set} makes progress"));
+        conditions.renew(PROGRESSING, "True", UPDATED, &format!("{set} makes progress"));
     }
     // The stored time is rounded down to whole seconds, so add one second.
     let due = conditions.touched_at(PROGRESSING).unwrap_or(context.now).plus_seconds(deadline_s + 1);
-    if context.has_come(due, plan) {
+    if !is_judged && context.has_come(due, plan) {
         conditions.set(PROGRESSING, "False", TIMED_OUT, &format!("{set} has made no progress for {deadline_s} s"));
     }
 }

@@ -17,18 +17,14 @@ use super::{
 use crate::{
     ClusterView, PlanContext, SharedObject,
     owner::StoredDocument,
-    release_judge::{Before, Evidence, Finding, Probes, State, seconds_to_fail},
+    release_judge::{Before, EXITS_OF_A_START, Evidence, Finding, LACKS_IMAGE, Probes, State, seconds_to_fail},
 };
 
 /// The reason of a pod that its node has ended, for example because a volume was full.
 pub(super) const EVICTED: &str = "Evicted";
-/// The waiting reasons that fail a release before its deadline. One failed pull may be the registry's fault.
-const HOPELESS: [&str; 3] = ["ImagePullBackOff", "ErrImageNeverPull", "InvalidImageName"];
 /// Trouble of an app has to do with a change if it lies this near to the change and its pause. This is twice the
 /// longest back-off of a crashing container.
 const NEAR_S: i64 = 600;
-/// An app may exit this often at its start, for example until its database is there.
-const RESTARTS_OF_A_START: i64 = 2;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Stage {
@@ -129,7 +125,7 @@ fn breakage(report: &PodHelperStatus) -> Option<Finding> {
     if !crash.is_empty() {
         return Some(Finding::Broken(format!("the helper has crashed: {crash}")));
     }
-    let lacks_image = HOPELESS.contains(&reason.as_str());
+    let lacks_image = LACKS_IMAGE.contains(&reason.as_str());
     lacks_image.then(|| Finding::Broken(format!("the helper cannot get its image: {reason}: {message}")))
 }
 
@@ -221,7 +217,7 @@ impl Observer<'_> {
         let report = member.report()?;
         let restarts =
             report.watch.as_ref().map_or(app_restarts(member.pod) - seen.restarts, |it| it.app_restarts.into());
-        if before == Before::New && (1..=RESTARTS_OF_A_START).contains(&restarts) {
+        if before == Before::New && (1..=EXITS_OF_A_START).contains(&restarts) {
             return breakage(report);
         }
         let harm = match report.watch.as_ref().filter(|watch| !watch.harm.is_empty()) {

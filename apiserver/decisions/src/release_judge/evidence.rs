@@ -2,6 +2,10 @@
 
 use minipod_proto::v1::{Container, Pod, Probe, Time};
 
+/// The waiting reasons that fail a release before its deadline. One failed pull may be the registry's fault.
+pub const LACKS_IMAGE: [&str; 3] = ["ImagePullBackOff", "ErrImageNeverPull", "InvalidImageName"];
+/// An app may exit this often at its start, for example until its database is there.
+pub const EXITS_OF_A_START: i64 = 2;
 /// A program without a probe is ready as soon as it runs, even if it crashes in the next moment.
 const MIN_WATCH_S: i64 = 1;
 /// A longer pause is for the whole step. It would be multiplied if each batch of a workload waited for it.

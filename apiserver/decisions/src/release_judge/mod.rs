@@ -14,7 +14,7 @@ mod tests;
 mod verdict;
 
 pub use self::{
-    evidence::{Before, Evidence, Finding, Probes, Rules, State, seconds_to_fail},
+    evidence::{Before, EXITS_OF_A_START, Evidence, Finding, LACKS_IMAGE, Probes, Rules, State, seconds_to_fail},
     pace::{Hold, Pace, Seat},
-    verdict::{Verdict, Wait, judge, wait},
+    verdict::{Verdict, Wait, blame, judge, wait},
 };

@@ -2,7 +2,10 @@
 
 use std::collections::HashMap;
 
-use minipod_proto::{Resource, v1::Time};
+use minipod_proto::{
+    Resource,
+    v1::{Pod, Time},
+};
 
 use super::evidence::{Before, Evidence, Finding, Rules, State};
 
@@ -38,7 +41,7 @@ type Judged<'a> = (&'a Evidence<'a>, Finding);
 /// Judges a new version. `has_candidates` says whether running pods can still get it.
 pub fn judge(evidence: &[&Evidence], has_candidates: bool, rules: &Rules, now: Time) -> Verdict {
     let all: Vec<Judged> = evidence.iter().map(|it| (*it, it.finding(rules, now))).collect();
-    if let Some(cause) = fault(&all, has_candidates, rules).or_else(|| failed_pods(&all)) {
+    if let Some((_, cause)) = culprit(&all, has_candidates, rules) {
         return Verdict::Failed(cause);
     }
     match wait(evidence, rules, now) {
@@ -46,6 +49,21 @@ pub fn judge(evidence: &[&Evidence], has_candidates: bool, rules: &Rules, now: T
         None if all.iter().any(|(_, finding)| *finding == Finding::Proved) => Verdict::Proved,
         None => Verdict::NoProof,
     }
+}
+
+/// The pod and the cause for which [`judge`] fails a version.
+pub fn blame<'a>(
+    evidence: &[&'a Evidence<'a>],
+    has_candidates: bool,
+    rules: &Rules,
+    now: Time,
+) -> Option<(&'a Pod, String)> {
+    let all: Vec<Judged> = evidence.iter().map(|of_pod| (*of_pod, of_pod.finding(rules, now))).collect();
+    culprit(&all, has_candidates, rules)
+}
+
+fn culprit<'a>(all: &[Judged<'a>], has_candidates: bool, rules: &Rules) -> Option<(&'a Pod, String)> {
+    fault(all, has_candidates, rules).or_else(|| failed_pods(all))
 }
 
 /// Whether the release has to wait for any of these pods. Sick and new apps hold it only while no other pod shows more,
@@ -71,7 +89,7 @@ fn is_witness(evidence: &Evidence) -> bool {
     evidence.before == Before::Well && matches!(evidence.state, State::Up { .. })
 }
 
-fn fault(all: &[Judged], has_candidates: bool, rules: &Rules) -> Option<String> {
+fn fault<'a>(all: &[Judged<'a>], has_candidates: bool, rules: &Rules) -> Option<(&'a Pod, String)> {
     let mut replicas = HashMap::<&str, (usize, usize)>::new();
     for (evidence, finding) in all.iter().filter(|(it, _)| it.before == Before::Well) {
         let (harmed, changed) = replicas.entry(&evidence.workload).or_default();
@@ -89,17 +107,17 @@ fn fault(all: &[Judged], has_candidates: bool, rules: &Rules) -> Option<String> 
             (Finding::Harmed(cause), Before::New) => (cause, works_nowhere && rules.has_predecessor),
             _ => return None,
         };
-        counts.then(|| format!("in pod {}, {cause}", evidence.pod.key()))
+        counts.then(|| (evidence.pod, format!("in pod {}, {cause}", evidence.pod.key())))
     })
 }
 
 /// Finds a version that makes whole pods fail. Each such pod leaves its step, and the next one would follow it.
-fn failed_pods(all: &[Judged]) -> Option<String> {
+fn failed_pods<'a>(all: &[Judged<'a>]) -> Option<(&'a Pod, String)> {
     // A Job that always fails must not outvote the pods that allow a comparison.
     let has_witness = all.iter().any(|(it, _)| is_witness(it));
     let counts = |before: Before| before == Before::Well || (before == Before::New && !has_witness);
     let failed: Vec<_> =
         all.iter().filter(|(it, finding)| *finding == Finding::PodFailed && counts(it.before)).collect();
     let (first, _) = failed.first().filter(|_| failed.len() >= MIN_FAILED_PODS && failed.len() * 2 > all.len())?;
-    Some(format!("{} pods have failed with it, such as {}", failed.len(), first.pod.key()))
+    Some((first.pod, format!("{} pods have failed with it, such as {}", failed.len(), first.pod.key())))
 }

@@ -1,0 +1,126 @@
+//! Guards the releases of a Deployment: a new pod counts as available only after its watch, and a failed release goes
+//! back. `docs/design/releases.md` has the reasons.
+//!
+//! | file | what it decides |
+//! |---|---|
+//! | `record.rs` | what is stored about a release |
+//! | `observe.rs` | what the status of one pod says |
+//! | `trial.rs` | what the pods of a ReplicaSet show together, by the [judge](crate::release_judge) |
+//! | `phases.rs` | the next phase |
+//! | `report.rs` | the conditions and the events |
+//! | `triggers.rs` | which changes of pods need a new plan |
+
+mod observe;
+mod phases;
+mod record;
+mod report;
+#[cfg(test)]
+mod tests;
+mod trial;
+mod triggers;
+
+use std::collections::BTreeMap;
+
+use minipod_proto::{
+    Kind,
+    releases::{READY_LIMIT, RECORD, ReleasePhase, ReleaseSettings},
+};
+use record::ReleaseRecord;
+pub(crate) use triggers::WatchedSets;
+
+use super::{
+    StoredDeployment, StoredReplicaSet,
+    scaling::{Limits, PodCounts},
+};
+use crate::{ControllerPlan, PlanContext, owner::count, pods};
+
+/// The newest release of a guarded Deployment, as one plan sees it.
+pub(super) struct GuardedRelease {
+    stored: Option<ReleaseRecord>,
+    next: ReleaseRecord,
+    /// Whether a deadline or a watch of the release runs, so that the Deployment needs no deadline of its own.
+    pub is_judged: bool,
+    /// For each ReplicaSet. A pod of the new one is available only after its watch.
+    pub counts: Vec<PodCounts>,
+}
+
+impl GuardedRelease {
+    /// `None` if the Deployment is not guarded. `wanted` is the name of the new ReplicaSet, which may not exist yet.
+    pub fn of(
+        deployment: &StoredDeployment,
+        sets: &[StoredReplicaSet],
+        wanted: impl FnOnce() -> String,
+        context: &PlanContext,
+        plan: &mut ControllerPlan,
+    ) -> Option<GuardedRelease> {
+        let settings = ReleaseSettings::of(deployment.meta())?;
+        let mut counts: Vec<PodCounts> = sets.iter().map(|set| true_counts(set, context, plan)).collect();
+        let stored = ReleaseRecord::of(deployment.meta());
+        let facts = phases::ReleaseFacts { deployment, settings, sets, counts: &counts, context };
+        let (next, is_judged) = facts.next(stored.clone(), wanted(), plan);
+        if let Some(index) = sets.iter().position(|set| next.is_on_trial(set.name())) {
+            counts[index].available = counts[index].available.min(next.progress.proved);
+        }
+        Some(GuardedRelease { stored, next, is_judged, counts })
+    }
+
+    pub fn phase(&self) -> ReleasePhase {
+        self.next.verdict.phase
+    }
+
+    /// Whether the plan changes the record. The ReplicaSets then follow in the next plan, so that they never show a
+    /// decision which a crash has lost.
+    pub fn is_unsaved(&self) -> bool {
+        self.stored.as_ref() != Some(&self.next)
+    }
+
+    /// Whether this is the last ReplicaSet that has passed its watch.
+    pub fn is_stable(&self, set: &StoredReplicaSet) -> bool {
+        set.name() == self.next.verdict.stable
+    }
+
+    /// The index of the stable ReplicaSet, if all pods must return to it: after a failure, or because the user wants
+    /// that revision again.
+    pub fn way_back(&self, sets: &[StoredReplicaSet], is_paused: bool) -> Option<usize> {
+        let goes_back = match self.phase() {
+            ReleasePhase::GoingBack | ReleasePhase::RolledBack | ReleasePhase::Waiting => true,
+            ReleasePhase::Watching => !is_paused && self.next.verdict.set == self.next.verdict.stable,
+            ReleasePhase::Released | ReleasePhase::Held | ReleasePhase::Failed => false,
+        };
+        sets.iter().position(|set| goes_back && self.is_stable(set))
+    }
+}
+
+/// Writes the record into the annotations of a Deployment, or removes it.
+pub(super) fn note_record(release: Option<&GuardedRelease>, annotations: &mut BTreeMap<String, String>) {
+    match release {
+        Some(release) => annotations.insert(RECORD.to_owned(), release.next.to_annotation()),
+        None => annotations.remove(RECORD),
+    };
+}
+
+/// Limits the ready pods that the ReplicaSet on trial reports. helm 3 reads nothing else, and ends its wait when they
+/// reach [`Limits::min_available`].
+pub(super) fn note_ready_limit(
+    release: Option<&GuardedRelease>,
+    set: &str,
+    limits: &Limits,
+    annotations: &mut BTreeMap<String, String>,
+) {
+    match release.filter(|release| release.next.is_on_trial(set)) {
+        Some(_) => annotations.insert(READY_LIMIT.to_owned(), (limits.min_available() - 1).max(0).to_string()),
+        None => annotations.remove(READY_LIMIT),
+    };
+}
+
+/// The counts of a ReplicaSet without its [`READY_LIMIT`]. Its status may show the limit after the annotation is gone.
+fn true_counts(set: &StoredReplicaSet, context: &PlanContext, plan: &mut ControllerPlan) -> PodCounts {
+    let status = set.status();
+    if status.available_replicas >= status.replicas {
+        return PodCounts::of(status);
+    }
+    let owned = set.children(context.view, Kind::Pod);
+    let ready = || pods::pods(&owned).filter(|(_, pod)| pods::is_active(pod) && pods::is_ready(pod));
+    let available = ready().filter(|(_, pod)| pods::is_available(pod, set.spec().min_ready_seconds, context, plan));
+    PodCounts { available: count(available).min(status.replicas), ready: count(ready()).min(status.replicas) }
+}

@@ -1,0 +1,169 @@
+//! Each kind of bad release goes back, and no tool takes it for a success.
+
+use minipod_proto::{
+    Kind,
+    releases::{RECORD, ReleasePhase},
+    v1::Object,
+};
+
+use super::world::{DEADLINE_S, GUARD, READINESS, World, helm_succeeds, kubectl_succeeds};
+use crate::fake::Cluster;
+
+const LIVENESS: &str = "livenessProbe: {exec: {command: [a]}, periodSeconds: 4}";
+
+/// The fields of the new pods, a part of the cause, and the most seconds until the pods are back.
+fn kinds() -> Vec<(String, &'static str, i64)> {
+    let probed = |image: &str| format!("containers: [{{name: c, image: {image}, {READINESS}}}]");
+    vec![
+        ("containers: [{name: c, image: exits}]".to_owned(), "container c has exited with code 1", 3),
+        (probed("never-ready"), "is not ready after 40 s: container c has not passed its probes", DEADLINE_S),
+        (probed("gives-up"), "container c has begun to fail its readiness probe", 6),
+        (probed("leaks"), "container c was killed for lack of memory", 4),
+        (probed("absent"), "container c cannot get its image: ImagePullBackOff", 1),
+        (probed("misconfigured"), "container c cannot start: CreateContainerConfigError", 30),
+        (probed("forbidden"), "refuses its pods: denied by a policy", 50),
+        (probed("good-but-over-quota"), "refuses its pods: exceeded quota", 60),
+        (probed("unwanted-set"), "refuses its pods: no such ReplicaSet", 60),
+        (probed("huge"), "fits no node: Insufficient memory", 31),
+        (probed("evicted"), "Evicted: its emptyDir is full", 6),
+        (
+            format!("initContainers: [{{name: init, image: i}}], {}", probed("bad-init")),
+            "container init has exited",
+            12,
+        ),
+        (format!("containers: [{{name: c, image: hangs, {LIVENESS}}}]"), "after a failed liveness", 16),
+        (probed("good-but-the-third"), "container c has exited with code 1", 22),
+    ]
+}
+
+fn admission(cluster: &Cluster, object: &Object) -> Option<&'static str> {
+    let Some(pod) = object.as_pod() else {
+        return object.to_json().to_string().contains("unwanted-set").then_some("no such ReplicaSet is allowed");
+    };
+    match pod.spec().containers[0].image.as_str() {
+        "forbidden" => Some("denied by a policy"),
+        "good-but-over-quota" if cluster.column("Pod", "/spec/containers/0/image").contains("quota") => {
+            Some("exceeded quota")
+        }
+        _ => None,
+    }
+}
+
+/// Kills the API server after each step of the release, and loses some of its writes.
+fn restart_at_each_step(cluster: &mut Cluster, last: &mut String) {
+    let record = cluster.column("Deployment", &format!("/metadata/annotations/{}", RECORD.replace('/', "~1")));
+    let step = record + &cluster.column("ReplicaSet", "/spec/replicas");
+    if std::mem::replace(last, step.clone()) != step {
+        cluster.restart();
+    }
+    cluster.loses_every = 4;
+}
+
+fn goes_back(is_killed: bool) {
+    for (fields, cause, most_s) in kinds() {
+        let mut world = World::released("replicas: 3");
+        let (stable, mut last_step) = (world.verdict().set, String::new());
+        world.cluster.admission = Some(admission);
+        world.cluster.after_writes = Some(Box::new(move |cluster| {
+            assert_ne!(kubectl_succeeds(cluster), Some(true), "{cause}");
+            assert!(!helm_succeeds(cluster, 3), "{cause}");
+            assert!(cluster.context().view.list(Kind::Pod, "").len() <= 4, "{cause}");
+            if is_killed {
+                restart_at_each_step(cluster, &mut last_step);
+            }
+        }));
+        let seconds =
+            world.patch(&format!("spec: {{template: {{spec: {{{fields}}}}}}}")).run_until(ReleasePhase::RolledBack);
+        let verdict = world.verdict();
+        assert!(verdict.cause.contains(cause) && !verdict.cause.contains("secret"), "{cause}: {verdict:?}");
+        assert!(is_killed || seconds <= most_s, "{cause}: {seconds} s");
+        assert_eq!(verdict.failed_pod.is_some(), !cause.contains("refuses") && !cause.contains("no node"), "{cause}");
+        assert_eq!((verdict.stable, world.fewest_good), (stable, 3), "{cause}");
+        assert_eq!(world.images().replace("evicted ", ""), "good good good", "{cause}");
+        assert_eq!(kubectl_succeeds(&world.cluster), Some(false), "{cause}");
+        // The spec stays, and is not tried again.
+        assert!(world.cluster.column("Deployment", "/spec/template/spec/containers/0/image") != "good");
+        let writes = world.cluster.writes();
+        world.cluster.pass(3600).restart();
+        assert_eq!(world.cluster.pass(3600).writes(), writes, "{cause}");
+    }
+}
+
+#[test]
+fn bad_releases_go_back_with_their_cause() {
+    goes_back(false);
+}
+
+#[test]
+fn bad_releases_go_back_although_the_server_dies_at_each_step() {
+    goes_back(true);
+}
+
+#[test]
+fn a_wrong_config_map_goes_back() {
+    let container = format!("image: app, envFrom: [{{configMapRef: {{name: settings}}}}], {READINESS}");
+    for is_killed in [false, true] {
+        let mut world = World::new(GUARD, "replicas: 3", &container);
+        world.run_until(ReleasePhase::Released);
+        let mut last_step = String::new();
+        world.fewest_good = usize::MAX;
+        if is_killed {
+            world.cluster.after_writes = Some(Box::new(move |cluster| restart_at_each_step(cluster, &mut last_step)));
+        }
+        world.cluster.patch("ConfigMap settings", "data: {acts: exits}");
+        world.run_until(ReleasePhase::RolledBack);
+        assert!(world.verdict().cause.contains("exited with code 1"), "{:?}", world.verdict());
+        world.cluster.patch("ConfigMap settings", "data: {acts: good-again}");
+        world.run_until(ReleasePhase::Released);
+        assert!(helm_succeeds(&world.cluster, 3) && world.cluster.all("ReplicaSet").len() == 1);
+        assert_eq!(world.fewest_good, 3);
+    }
+}
+
+#[test]
+fn each_strategy_hides_an_unproved_release_and_keeps_its_bounds() {
+    // The strategy, the pods that helm 3 wants, and the pods that must stay.
+    for (spec, for_helm, least) in [
+        ("replicas: 1", 1, 1),
+        ("replicas: 3, revisionHistoryLimit: 0", 3, 3),
+        ("replicas: 3, strategy: {type: Recreate}", 3, 0),
+        ("replicas: 3, strategy: {rollingUpdate: {maxSurge: 0, maxUnavailable: 1}}", 2, 2),
+        ("replicas: 3, strategy: {rollingUpdate: {maxSurge: 3, maxUnavailable: 0}}", 3, 3),
+    ] {
+        let mut world = World::released(spec);
+        let before = world.images();
+        world.cluster.after_writes = Some(Box::new(move |cluster| {
+            assert!(kubectl_succeeds(cluster) != Some(true) && !helm_succeeds(cluster, for_helm), "{spec}");
+        }));
+        let is_stepwise = spec.contains("maxSurge: 0") || spec.contains("Limit");
+        world.release(if is_stepwise { "good-but-the-third" } else { "exits" }).run_until(ReleasePhase::RolledBack);
+        assert_eq!((world.images(), world.fewest_good), (before, least), "{spec}");
+        world.cluster.after_writes = None;
+        world.release("good-2").run_until(ReleasePhase::Released);
+        assert!(kubectl_succeeds(&world.cluster) == Some(true) && helm_succeeds(&world.cluster, for_helm), "{spec}");
+        assert_eq!(world.cluster.all("ReplicaSet").len(), if spec.contains("Limit") { 1 } else { 3 }, "{spec}");
+    }
+}
+
+#[test]
+fn a_good_release_takes_only_the_time_of_its_watches() {
+    let mut first = World::new(GUARD, "replicas: 3", &format!("image: good, {READINESS}"));
+    assert_eq!(first.run_until(ReleasePhase::Released), 5);
+    for (annotations, container, seconds) in [
+        ("", "image: good-2".to_owned(), 3 * 5),
+        ("", format!("image: good-2, {READINESS}"), 3 * 7),
+        ("", format!("image: good-2, {LIVENESS}"), 3 * (13 + 3)),
+        ("minipod.dev/release-watch: 1s", "image: good-2".to_owned(), 3),
+        // The watch is longer than the deadline.
+        ("minipod.dev/release-watch: 45s", "image: good-2".to_owned(), 3 * 45),
+    ] {
+        let mut world = World::released("replicas: 3");
+        world.patch(&format!("metadata: {{annotations: {{{annotations}}}}}"));
+        world.cluster.after_writes = Some(Box::new(|cluster| assert_ne!(kubectl_succeeds(cluster), Some(false))));
+        world.patch(&format!("spec: {{template: {{spec: {{containers: [{{name: c, {container}}}]}}}}}}"));
+        assert_eq!((world.run_until(ReleasePhase::Released), world.fewest_good), (seconds, 3), "{container}");
+        assert_eq!(world.condition("Progressing")["reason"], "NewReplicaSetAvailable");
+        let writes = world.cluster.writes();
+        assert_eq!(world.cluster.pass(86_400).writes(), writes);
+    }
+}

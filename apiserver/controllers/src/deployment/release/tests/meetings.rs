@@ -1,0 +1,221 @@
+//! Guarded releases together with the other features of Deployments, and with trouble that is not their fault.
+
+use minipod_proto::{
+    Resource,
+    releases::ReleasePhase::{Failed, Held, Released, RolledBack, Waiting, Watching},
+    sleep::Depth,
+};
+
+use super::world::{DEADLINE_S, GUARD, READINESS, World, kubectl_succeeds, verdict_in};
+use crate::sleep::tests::{SERVICE, rest};
+
+const RECREATE: &str = "replicas: 1, strategy: {type: Recreate}";
+const CLAIM: &str = "spec: {template: {spec: {volumes: [{name: v, persistentVolumeClaim: {claimName: data}}]}}}";
+
+#[test]
+fn undo_ends_a_failure_without_a_new_pod_and_restart_tries_again() {
+    let mut world = World::released("replicas: 3");
+    let pods = world.cluster.names("Pod");
+    world.release("exits").run_until(RolledBack);
+    world.patch("spec: {template: {metadata: {annotations: {kubectl.kubernetes.io/restartedAt: now}}}}");
+    assert_eq!((world.verdict().phase, kubectl_succeeds(&world.cluster)), (Watching, None));
+    world.run_until(RolledBack);
+    world.patch("spec: {template: {metadata: {annotations: null}}}").release("good");
+    assert_eq!((world.verdict().phase, kubectl_succeeds(&world.cluster)), (Released, Some(true)));
+    assert_eq!(world.cluster.names("Pod"), pods);
+    // `undo` copies the annotations of a ReplicaSet to the Deployment.
+    assert_eq!(
+        world.cluster.column("ReplicaSet", "/metadata/annotations/minipod.dev~1release"),
+        "Guarded Guarded Guarded"
+    );
+    assert_eq!(world.cluster.column("ReplicaSet", "/metadata/annotations/minipod.dev~1release-record"), "");
+}
+
+#[test]
+fn a_release_during_another_one_goes_back_to_the_last_good_revision() {
+    for (between, seconds) in [("never-ready", 5), ("good-2", 3), ("good-2", 10)] {
+        let mut world = World::released("replicas: 3");
+        world.release(between).run(seconds).release("exits").run_until(RolledBack);
+        assert_eq!((world.images().as_str(), world.fewest_good), ("good good good", 3), "{between}");
+    }
+    let mut world = World::released("replicas: 3");
+    world.release("good-2").run(10).release("good").run_until(Released);
+    assert_eq!((world.images().as_str(), world.fewest_good), ("good good good", 3));
+}
+
+#[test]
+fn a_pause_holds_the_steps_and_not_the_way_back() {
+    let mut world = World::released("replicas: 3");
+    world.release("good-2").patch("spec: {paused: true}").run(2 * DEADLINE_S);
+    assert_eq!((world.images().as_str(), world.verdict().phase), ("good good good good-2", Watching));
+    world.patch("spec: {paused: false}").run_until(Released);
+    world.release("exits").patch("spec: {paused: true}").run_until(RolledBack);
+    assert_eq!(world.images(), "good-2 good-2 good-2");
+}
+
+#[test]
+fn scaling_works_in_each_phase() {
+    let mut world = World::released("replicas: 3");
+    world.release("never-ready").run(2).patch("spec: {replicas: 6}").run_until(RolledBack);
+    assert_eq!(world.images(), ["good"; 6].join(" "));
+    for (replicas, images) in [(2, "good good"), (0, ""), (1, "good")] {
+        world.patch(&format!("spec: {{replicas: {replicas}}}")).run(1);
+        assert_eq!((world.images().as_str(), world.verdict().phase), (images, RolledBack));
+    }
+    // A template that has had no pods is watched when it gets some.
+    world.patch("spec: {replicas: 0, revisionHistoryLimit: 0}").release("exits");
+    assert_eq!((world.verdict().phase, kubectl_succeeds(&world.cluster)), (Released, Some(true)));
+    world.patch("spec: {replicas: 2}").run_until(RolledBack);
+    assert_eq!(world.images(), "good good");
+    // More pods of a released revision are no release.
+    world.release("good").patch("spec: {replicas: 4}");
+    assert_eq!(world.verdict().phase, Released);
+    assert_eq!(kubectl_succeeds(&world.run(1).cluster), Some(true));
+}
+
+#[test]
+fn a_first_release_stays_and_may_recover() {
+    let mut world = World::new(GUARD, "replicas: 2", "image: recovers");
+    assert_eq!(world.run_until(Failed), 14, "two exits are allowed");
+    assert_eq!((world.images().as_str(), kubectl_succeeds(&world.cluster)), ("recovers recovers", Some(false)));
+    assert_eq!(world.run_until(Released), 6 + 60);
+    assert_eq!(kubectl_succeeds(&world.cluster), Some(true));
+
+    let mut world = World::new(GUARD, "replicas: 2", "image: absent");
+    world.run_until(Failed);
+    world.release("good").run_until(Released);
+    assert_eq!(world.images(), "good good");
+}
+
+#[test]
+fn an_upload_has_no_deadline() {
+    let mut world = World::new(GUARD, "replicas: 1", "image: awaits-upload");
+    world.cluster.after_writes = Some(Box::new(|cluster| assert_ne!(kubectl_succeeds(cluster), Some(false))));
+    world.run_until(Released);
+}
+
+#[test]
+fn claims_go_back_only_with_permission() {
+    let mut world = World::released(RECREATE);
+    world.patch(CLAIM).run_until(Released);
+    world.release("exits").run_until(Held);
+    assert_eq!((world.run(70).images().as_str(), world.verdict().phase), ("exits", Held));
+    assert!(world.condition("Released")["message"].to_string().contains("release-back-with-claims=true"));
+    world.patch("metadata: {annotations: {minipod.dev/release-back-with-claims: 'true'}}").run_until(RolledBack);
+    assert_eq!(world.images(), "good");
+}
+
+#[test]
+fn a_release_goes_on_when_the_registry_is_back() {
+    for (image, end, images) in [("good-2", Released, "good-2"), ("absent", RolledBack, "good")] {
+        let mut world = World::released(RECREATE);
+        world.is_registry_away = true;
+        world.release(image).run_until(Waiting);
+        assert_eq!(
+            (world.run(2 * DEADLINE_S).verdict().phase, kubectl_succeeds(&world.cluster)),
+            (Waiting, Some(false))
+        );
+        assert!(world.condition("Released")["message"].to_string().contains("does not start either"));
+        world.is_registry_away = false;
+        world.run_until(end);
+        assert_eq!(world.images(), images);
+    }
+}
+
+#[test]
+fn a_lost_or_drained_node_fails_no_release() {
+    let mut world = World::released("replicas: 3");
+    world.node = "two";
+    world.release("good-2").run(2).node = "one";
+    let new_pod = |world: &World| {
+        let pod = world.pods().into_iter().find(|pod| pod.spec().containers[0].image == "good-2");
+        format!("Pod {}", pod.expect("a new pod").name())
+    };
+    let lost = new_pod(&world);
+    world.cluster.patch("Node two", "status: {conditions: [{type: Ready, status: Unknown}]}");
+    world.cluster.patch(&lost, "status: {conditions: [{type: Ready, status: 'False', reason: NodeNotReady}]}");
+    assert_eq!(
+        (world.run(2 * DEADLINE_S).verdict().phase, world.images().as_str()),
+        (Watching, "good good good good-2")
+    );
+    world.cluster.delete(&lost);
+    let drained = new_pod(world.run(3));
+    world.cluster.delete(&drained);
+    assert_eq!((world.run_until(Released), world.fewest_good), (3 * 7, 3));
+}
+
+#[test]
+fn a_full_cluster_makes_room_step_by_step() {
+    let mut world = World::released("replicas: 4");
+    world.release("good-one-per-node").run_until(Released);
+    assert_eq!(world.fewest_good, 3);
+}
+
+#[test]
+fn pods_that_were_sick_before_hold_nothing() {
+    for (image, end) in [("good", Released), ("leaks", Waiting)] {
+        let mut world = World::new(GUARD, "replicas: 2", "image: gives-up");
+        world.run_until(Released);
+        world.run(5).release(image).run_until(end);
+        assert_eq!(world.images(), if end == Released { "good good" } else { "gives-up gives-up" });
+    }
+}
+
+#[test]
+fn the_guard_comes_and_goes_without_a_new_pod() {
+    let mut world = World::new("minipod.dev/release: Guarded", "replicas: 3", &format!("image: good, {READINESS}"));
+    let pods = world.run(1).cluster.names("Pod");
+    assert!(world.condition("Released").is_null(), "an earlier release has stored the annotation");
+    assert_eq!(world.patch(&format!("metadata: {{annotations: {{{GUARD}}}}}")).verdict().phase, Released);
+    let plain = "metadata: {annotations: {minipod.dev/release: null}}";
+    assert!(world.patch(plain).condition("Released").is_null() && verdict_in(&world.cluster).is_none());
+    assert!(!world.cluster.all("Deployment")[0].to_string().contains("release-record"));
+    assert_eq!(world.cluster.names("Pod"), pods);
+    // The guard may come together with a bad template. Without it, Kubernetes' rollout goes on.
+    let template = "spec: {template: {spec: {containers: [{name: c, image: exits}]}}}";
+    world.patch(&format!("{{metadata: {{annotations: {{{GUARD}}}}}, {template}}}")).run_until(RolledBack);
+    assert_eq!(world.cluster.names("Pod"), pods);
+    assert_eq!(kubectl_succeeds(&world.patch(plain).cluster), None);
+    assert!(
+        world.images().contains("exits")
+            && !world.cluster.all("ReplicaSet").iter().any(|set| set.to_string().contains("ready-limit"))
+    );
+}
+
+#[test]
+fn a_workload_sleeps_only_while_it_is_released() {
+    for (depth, asleep) in [(Depth::Stop, "Stopped"), (Depth::Freeze, "Frozen")] {
+        let sleep =
+            format!("minipod.dev/sleep-after: 1m, minipod.dev/sleep-depth: {depth:?}, minipod.dev/enforced: 'true'");
+        let mut world = World::beside(SERVICE, &format!("{GUARD}, {sleep}"), "replicas: 2", "image: good");
+        world.run_until(Released);
+        rest(&mut world.cluster, depth).pass(3);
+        assert_eq!(world.condition("Sleeping")["reason"], asleep);
+        assert_eq!((world.verdict().phase, kubectl_succeeds(&world.cluster)), (Released, Some(true)));
+        world.release("exits").run_until(RolledBack);
+        rest(&mut world.cluster, depth).pass(3);
+        assert_eq!(
+            (world.images().as_str(), &world.condition("Sleeping")["reason"]),
+            ("good good", &"RollingOut".into())
+        );
+        world.release("good-2").run_until(Released);
+        rest(&mut world.cluster, depth).pass(3);
+        assert_eq!(world.condition("Sleeping")["reason"], asleep);
+    }
+}
+
+#[test]
+fn a_watch_begins_again_after_a_restart_or_a_step_of_the_clock() {
+    for is_restart in [true, false] {
+        let mut world = World::released("replicas: 1");
+        world.release("good-2").run(5);
+        if is_restart {
+            world.cluster.restart();
+        } else {
+            world.cluster.set_clock_back(86_400).restart();
+        }
+        assert_eq!(world.cluster.pass(0).pass(6).names("Pod").split(' ').count(), 2);
+        world.cluster.pass(1);
+        assert_eq!(world.verdict().phase, Released);
+    }
+}

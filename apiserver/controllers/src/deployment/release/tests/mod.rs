@@ -1,0 +1,5 @@
+//! Whole releases in virtual time.
+
+mod bad_releases;
+mod meetings;
+mod world;

@@ -1,0 +1,179 @@
+//! Turns the pods of one ReplicaSet into evidence for the [judge](crate::release_judge), and keeps the times of their
+//! watch in the record.
+
+use minipod_proto::{Kind, Resource, claims, releases::FailedPod};
+
+use super::{
+    super::StoredReplicaSet,
+    observe::{ObservedPod, PodStage},
+    record::{ReleaseProgress, timer_start},
+};
+use crate::{
+    ControllerPlan, PlanContext, SharedObject,
+    owner::{count, created_ms, hash_for_name},
+    release_judge::{self, Before, Evidence, Finding, Probes, Rules, State},
+};
+
+/// How long a pod may lack room, admission or a ConfigMap. A refused creation is repeated after at most 20 s.
+const OBSTACLE_S: i64 = 30;
+/// A cause may quote a webhook or a registry, and has to fit into an annotation.
+const MAX_CAUSE_CHARS: usize = 1000;
+
+/// The reason why the pods of a ReplicaSet fail.
+pub(super) struct ReleaseFault {
+    pub cause: String,
+    pub pod: Option<FailedPod>,
+    /// See [`ObservedPod::has_run`].
+    pub has_run: bool,
+}
+
+impl ReleaseFault {
+    pub fn new(cause: &str, culprit: Option<&ObservedPod>) -> ReleaseFault {
+        let has_run = culprit.is_some_and(ObservedPod::has_run);
+        let pod =
+            culprit.map(|seen| FailedPod { name: seen.pod.name().to_owned(), container: seen.container.to_owned() });
+        ReleaseFault { cause: cause.chars().take(MAX_CAUSE_CHARS).collect(), pod, has_run }
+    }
+}
+
+/// The result of a look at the pods.
+pub(super) enum TrialResult {
+    Failed(ReleaseFault),
+    /// A watch or a deadline runs.
+    Open,
+    /// All pods that can run have passed their watch. There may be none.
+    Passed,
+}
+
+/// The complete pods of a ReplicaSet, without those that have ended in an earlier attempt.
+pub(super) fn pods_since(set: Option<&StoredReplicaSet>, since_ms: i64, context: &PlanContext) -> Vec<SharedObject> {
+    let owned = set.map(|set| set.children(context.view, Kind::Pod)).unwrap_or_default();
+    // The time of a creation has whole seconds.
+    let counts = |pod: &&SharedObject| {
+        pod.as_pod().is_some_and(|pod| !pod.is_terminal()) || created_ms(pod) / 1000 >= since_ms / 1000
+    };
+    owned.iter().filter(counts).filter_map(|pod| context.view.get(Kind::Pod, &pod.key())).collect()
+}
+
+/// The pods of one ReplicaSet before the judge.
+pub(super) struct SetTrial<'a> {
+    pub pods: Vec<ObservedPod<'a>>,
+    /// Why admission refuses further pods.
+    pub refusal: Option<&'a str>,
+    /// Whether the ReplicaSet is missing, or has not created all its pods.
+    pub lacks_pods: bool,
+    pub rules: Rules,
+    /// Whether the old pods run and none of them is ready. A lost readiness then has a common cause.
+    pub is_stable_down: bool,
+    /// Whether pods are ending, which gives their room and their quota back.
+    pub frees_room: bool,
+    pub context: &'a PlanContext<'a>,
+}
+
+impl SetTrial<'_> {
+    pub fn ready(&self) -> impl Iterator<Item = &ObservedPod<'_>> {
+        self.pods.iter().filter(|seen| seen.stage == PodStage::Ready)
+    }
+
+    /// Judges the pods, and updates the times in `progress`.
+    pub fn run(&self, progress: &mut ReleaseProgress, plan: &mut ControllerPlan) -> TrialResult {
+        let (rules, now) = (&self.rules, self.context.now);
+        self.note_changes(progress);
+        // A pod without room holds no step, because the end of the step makes room.
+        let placed = self.pods.iter().filter(|seen| seen.stage != PodStage::NoRoom);
+        let evidence: Vec<Evidence> = placed.map(|seen| self.evidence(seen, progress, plan)).collect();
+        let evidence: Vec<&Evidence> = evidence.iter().collect();
+        if let Some((pod, cause)) = release_judge::blame(&evidence, false, rules, now) {
+            let culprit = self.pods.iter().find(|seen| seen.pod.uid() == pod.uid());
+            let detail = culprit.filter(|seen| seen.stage == PodStage::Ended).map(|seen| format!(": {}", seen.why));
+            return TrialResult::Failed(ReleaseFault::new(&(cause + &detail.unwrap_or_default()), culprit));
+        }
+        let wait = release_judge::wait(&evidence, rules, now);
+        wait.and_then(|wait| wait.until).into_iter().for_each(|until| plan.wake_at(until));
+        // The judge leaves a long pause to its caller.
+        let watch_s = self.ready().map(|seen| seen.seconds_to_be_killed().max(rules.watch_s())).max();
+        let end = watch_s.map(|watch_s| timer_start(progress.ready_since_ms, self.context).plus_seconds(watch_s));
+        if wait.is_some() || end.is_some_and(|end| !self.context.has_come(end, plan)) {
+            progress.blocked_since_ms = None;
+            return TrialResult::Open;
+        }
+        self.blockade(progress, plan).map_or(TrialResult::Passed, TrialResult::Failed)
+    }
+
+    fn note_changes(&self, progress: &mut ReleaseProgress) {
+        let now_ms = self.context.now.unix_ms();
+        let mut prints: Vec<String> = self.ready().map(ObservedPod::fingerprint).collect();
+        prints.sort_unstable();
+        let ready_pods = if prints.is_empty() { String::new() } else { hash_for_name(&prints.concat(), 13) };
+        if ready_pods != progress.ready_pods {
+            (progress.ready_pods, progress.ready_since_ms) = (ready_pods, now_ms);
+        }
+        let awaits_upload = self.pods.iter().any(|seen| seen.stage == PodStage::AwaitsUpload);
+        if std::mem::replace(&mut progress.awaits_upload, awaits_upload) && !awaits_upload {
+            progress.since_ms = now_ms;
+        }
+    }
+
+    fn evidence<'p>(
+        &self,
+        seen: &ObservedPod<'p>,
+        progress: &ReleaseProgress,
+        plan: &mut ControllerPlan,
+    ) -> Evidence<'p> {
+        let (context, why) = (self.context, seen.why.clone());
+        let since = timer_start(seen.since_ms.max(progress.since_ms), context);
+        let mut has_lasted = |seconds: i64| context.has_come(since.plus_seconds(seconds), plan);
+        // The first release has no pods to protect, so it does not wait for a readiness probe that has just passed.
+        let (before, probes) =
+            if self.rules.has_predecessor { (Before::Well, Probes::Unreported) } else { (Before::New, Probes::Passed) };
+        let state = match seen.stage {
+            PodStage::Ready => State::Up { since: timer_start(progress.ready_since_ms, context), probes },
+            PodStage::Crashed | PodStage::LacksImage => State::Settled(Finding::Broken(why)),
+            PodStage::Misconfigured if has_lasted(OBSTACLE_S) => State::Settled(Finding::Broken(why)),
+            PodStage::NoLongerReady if !self.is_stable_down && !has_lasted(self.rules.deadline_s) => {
+                State::Settled(Finding::Harmed(why))
+            }
+            PodStage::Ended => State::Settled(Finding::PodFailed),
+            PodStage::AwaitsUpload => State::Changing { since: context.now },
+            PodStage::NoRoom | PodStage::Starting | PodStage::Misconfigured | PodStage::NoLongerReady => {
+                State::Unready { since, why }
+            }
+        };
+        Evidence { pod: seen.pod, workload: String::new(), before, state }
+    }
+
+    /// The lack of room or the refusal that has stopped all progress for too long.
+    fn blockade(&self, progress: &mut ReleaseProgress, plan: &mut ControllerPlan) -> Option<ReleaseFault> {
+        let homeless = self.pods.iter().find(|seen| seen.stage == PodStage::NoRoom);
+        let (cause, is_final) = match (self.refusal, homeless) {
+            (Some(refusal), _) => (format!("the API server refuses its pods: {refusal}"), true),
+            (None, Some(seen)) => {
+                (format!("pod {} fits no node: {}", seen.pod.key(), seen.why), !self.may_find_room(seen))
+            }
+            (None, None) => {
+                // A refusal is known only after the next attempt, for example when another API server takes over.
+                progress.blocked_since_ms = progress.blocked_since_ms.filter(|_| self.lacks_pods);
+                return None;
+            }
+        };
+        // Each proved step lets old pods end.
+        if self.frees_room || count(self.ready()) > progress.proved {
+            progress.blocked_since_ms = None;
+            return None;
+        }
+        let since_ms = *progress.blocked_since_ms.get_or_insert(self.context.now.unix_ms());
+        let limit_s = if is_final { OBSTACLE_S.min(self.rules.deadline_s) } else { self.rules.deadline_s };
+        let is_over = self.context.has_come(timer_start(since_ms, self.context).plus_seconds(limit_s), plan);
+        is_over.then(|| ReleaseFault::new(&cause, None))
+    }
+
+    /// Whether a pod may lack room only for now: a node is drained or lost, other pods make way, or a claim is not
+    /// ready.
+    fn may_find_room(&self, seen: &ObservedPod) -> bool {
+        let is_away =
+            |object: &SharedObject| object.as_node().is_some_and(|node| !node.is_ready() || node.spec().unschedulable);
+        !seen.pod.status().nominated_node_name.is_empty()
+            || !claims::all_of_pod(seen.pod).is_empty()
+            || self.context.view.list(Kind::Node, "").iter().any(is_away)
+    }
+}

@@ -1,0 +1,41 @@
+//! Says which changes of pods concern a release. A crash need not change any count of a ReplicaSet.
+
+use std::collections::HashMap;
+
+use minipod_proto::{
+    Kind,
+    releases::{ReleasePhase, ReleaseVerdict},
+    v1::Object,
+};
+
+use crate::ControllerTask;
+
+/// The ReplicaSets of the releases that are not over. Without such a release, a change of a pod costs nothing here.
+#[derive(Default)]
+pub(crate) struct WatchedSets {
+    /// The key of the Deployment, by the key of the ReplicaSet.
+    deployments: HashMap<String, String>,
+}
+
+impl WatchedSets {
+    /// Follows the changes of Deployments, and returns the task for a change of a pod.
+    pub fn after(&mut self, kind: Kind, before: Option<&Object>, after: Option<&Object>) -> Option<ControllerTask> {
+        if kind == Kind::Deployment {
+            for set in before.into_iter().flat_map(watched_sets) {
+                self.deployments.remove(&set);
+            }
+            let deployment = after?;
+            self.deployments.extend(watched_sets(deployment).map(|set| (set, deployment.key())));
+        }
+        let pod = after.or(before).filter(|_| kind == Kind::Pod && !self.deployments.is_empty())?.meta();
+        let deployment = self.deployments.get(&format!("{}/{}", pod.namespace, pod.controller()?.name))?;
+        Some(ControllerTask::Control(Kind::Deployment, deployment.clone()))
+    }
+}
+
+fn watched_sets(deployment: &Object) -> impl Iterator<Item = String> {
+    let verdict = ReleaseVerdict::of(deployment.meta());
+    let open = verdict.filter(|verdict| !matches!(verdict.phase, ReleasePhase::Released | ReleasePhase::RolledBack));
+    let names = open.into_iter().flat_map(|verdict| [verdict.set, verdict.stable]).filter(|name| !name.is_empty());
+    names.map(|name| format!("{}/{name}", deployment.meta().namespace))
+}
