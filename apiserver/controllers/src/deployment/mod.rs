@@ -10,7 +10,7 @@ mod status;
 #[cfg(test)]
 mod tests;
 
-use std::collections::BTreeMap;
+use std::{cmp::Reverse, collections::BTreeMap};
 
 use minipod_api_types::{
     Deployment, DeploymentStrategyType, KindContent, ReplicaSet, ReplicaSetSpec,
@@ -28,9 +28,10 @@ use scaling::{Limits, PodCounts, Size};
 use serde_json::{Value as Json, json};
 
 use crate::{
-    ControllerPlan, ObjectRef, PlanContext, PlannedWrite, Propagation,
+    ClusterView, ControllerPlan, ObjectRef, PlanContext, PlannedWrite, Propagation,
     owner::{count_to_usize, created_ms, document, hash_for_name, name_with_suffix},
     pods, sleep,
+    sources::{WantedSources, note_pins},
     workload::ReconciledObject,
 };
 
@@ -69,6 +70,8 @@ struct RolloutFacts<'a> {
     limits: Limits,
     /// `None` if the Deployment is not guarded.
     release: Option<GuardedRelease>,
+    sources: WantedSources,
+    view: &'a dyn ClusterView,
 }
 
 impl RolloutFacts<'_> {
@@ -84,11 +87,18 @@ pub(crate) fn plan(deployment: &StoredDeployment, context: &PlanContext, plan: &
     let stable = ReleaseVerdict::of(deployment.meta()).map(|verdict| verdict.stable).unwrap_or_default();
     sets.sort_by_key(|set| (set.name() == stable, created_ms(&set.object)));
     let spec = deployment.spec();
-    let found = find_new(deployment, &sets, context);
+    let mut newest_first: Vec<&StoredReplicaSet> = sets.iter().collect();
+    newest_first.sort_by_key(|set| Reverse(number(set, REVISION)));
+    let sources = WantedSources::of(deployment, newest_first.iter().map(|set| set.meta()), context.view);
+    let found = find_new(deployment, &sets, &sources, context);
     let new = match found {
         NewSet::Equal(index) | NewSet::Altered(index) => Some(index),
         NewSet::Missing(_) => None,
     };
+    let begins_release = new.is_none_or(|new| sets[new].name() != newest_first[0].name());
+    if begins_release && sources.waits_for_quiet(deployment, sets.is_empty(), context, plan) {
+        return;
+    }
     let old = || sets.iter().enumerate().filter(|(index, _)| Some(*index) != new).map(|(_, set)| set);
     let next_revision = old().map(|set| number(set, REVISION)).max().unwrap_or(0).saturating_add(1);
     let revision = new.map(|new| number(&sets[new], REVISION).max(next_revision));
@@ -97,7 +107,7 @@ pub(crate) fn plan(deployment: &StoredDeployment, context: &PlanContext, plan: &
         NewSet::Missing(hash) => set_name(deployment, hash),
     };
     let release = GuardedRelease::of(deployment, &sets, wanted, context, plan);
-    let rollout = RolloutFacts { deployment, limits: Limits::of(spec), release };
+    let rollout = RolloutFacts { deployment, limits: Limits::of(spec), release, sources, view: context.view };
     let (limits, release) = (&rollout.limits, rollout.release.as_ref());
     let alteration = new.filter(|_| matches!(found, NewSet::Altered(_))).map(|index| {
         format!(
@@ -158,10 +168,16 @@ pub(crate) fn plan(deployment: &StoredDeployment, context: &PlanContext, plan: &
 
 /// Finds the new ReplicaSet by its template, by its name, or by the meaning of its template. Without the second way, a
 /// webhook that changes the template of each ReplicaSet would make the Deployment create ever more of them.
-fn find_new(deployment: &StoredDeployment, sets: &[StoredReplicaSet], context: &PlanContext) -> NewSet {
+fn find_new(
+    deployment: &StoredDeployment,
+    sets: &[StoredReplicaSet],
+    sources: &WantedSources,
+    context: &PlanContext,
+) -> NewSet {
     let template = deployment.template();
     let wanted = without_hash(template);
-    let mut equal = (0..sets.len()).filter(|index| without_hash(sets[*index].template()) == wanted);
+    let candidates = || (0..sets.len()).filter(|index| sources.are_in(sets[*index].meta()));
+    let mut equal = candidates().filter(|index| without_hash(sets[*index].template()) == wanted);
     // Revisions with sources share their template. The one that runs stays, also when the guard is removed.
     let has_sources =
         |set: &StoredReplicaSet| [COPIES, PINNED_IMAGES].iter().any(|name| set.meta().annotations.contains_key(*name));
@@ -172,13 +188,13 @@ fn find_new(deployment: &StoredDeployment, sets: &[StoredReplicaSet], context: &
     // A ReplicaSet of another owner may already have the name.
     let mut attempt = 0_u64;
     loop {
-        let hash = hash_for_name(&format!("{template}{attempt}"), 10);
+        let hash = hash_for_name(&format!("{template}{}{attempt}", sources.record()), 10);
         let name = set_name(deployment, &hash);
-        if let Some(index) = sets.iter().position(|set| set.name() == name) {
+        if let Some(index) = candidates().find(|index| sets[*index].name() == name) {
             return NewSet::Altered(index);
         } else if context.view.get(Kind::ReplicaSet, &deployment.key_of(&name)).is_none() {
             let meaning = pods::meaning(&wanted);
-            let equal = sets.iter().position(|set| pods::meaning(&without_hash(set.template())) == meaning);
+            let equal = candidates().find(|index| pods::meaning(&without_hash(sets[*index].template())) == meaning);
             return equal.map_or(NewSet::Missing(hash), NewSet::Equal);
         }
         attempt += 1;
@@ -252,7 +268,7 @@ fn note_settings(annotations: &mut BTreeMap<String, String>, deployment: &Stored
 }
 
 fn create(rollout: &RolloutFacts, hash: &str, revision: i64, replicas: i64, plan: &mut ControllerPlan) {
-    let RolloutFacts { deployment, limits, release } = rollout;
+    let RolloutFacts { deployment, limits, release, sources, view } = rollout;
     let mut template = deployment.template().clone();
     let mut selector = deployment.spec().selector().clone();
     let mut labels = template::labels(&template);
@@ -269,6 +285,8 @@ fn create(rollout: &RolloutFacts, hash: &str, revision: i64, replicas: i64, plan
     note_revision(&mut meta.annotations, deployment, revision);
     note_size(&mut meta.annotations, limits);
     release::note_ready_limit(release.as_ref(), &meta.name, limits, &mut meta.annotations);
+    sources.note_copies(&mut meta);
+    note_pins(&mut meta, &template, release.is_some(), *view);
     let message = format!("created replica set {} with {replicas} replicas", meta.name);
     plan.events.push(scaling_event(&meta.name, 0, replicas, message));
     let min_ready_seconds = deployment.spec().min_ready_seconds;
@@ -292,7 +310,7 @@ fn update(
     revision: Option<i64>,
     plan: &mut ControllerPlan,
 ) {
-    let RolloutFacts { deployment, limits, release } = rollout;
+    let RolloutFacts { deployment, limits, release, sources, view } = rollout;
     let (mut meta, before) = (set.meta().clone(), set.spec().replicas);
     if replicas != before || replicas > 0 {
         note_size(&mut meta.annotations, limits);
@@ -300,6 +318,12 @@ fn update(
     revision.into_iter().for_each(|revision| note_revision(&mut meta.annotations, deployment, revision));
     note_settings(&mut meta.annotations, deployment);
     release::note_ready_limit(release.as_ref(), set.name(), limits, &mut meta.annotations);
+    if revision.is_some() {
+        sources.note_copies(&mut meta);
+    }
+    if revision.is_some() || replicas > 0 {
+        note_pins(&mut meta, set.template(), release.is_some(), *view);
+    }
     let min_ready_s =
         if revision.is_some() { deployment.spec().min_ready_seconds } else { set.spec().min_ready_seconds };
     if replicas == before && meta == *set.meta() && min_ready_s == set.spec().min_ready_seconds {

@@ -112,6 +112,7 @@ pub(super) fn write(
         Some(message) => conditions.set(TEMPLATE_CHANGED, "True", TEMPLATE_CHANGED, message),
         None => conditions.remove(TEMPLATE_CHANGED),
     }
+    facts.sources.note_observed(&mut conditions);
     of_sleep.write(&mut conditions);
     let status = with_conditions(&counts, conditions);
     if meta != *deployment.meta() || !is_same_but_for_zeros(deployment.status_json(), &status) {

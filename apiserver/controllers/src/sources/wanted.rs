@@ -25,12 +25,16 @@ pub(crate) struct WantedSources {
 
 impl WantedSources {
     /// `sets` has the Deployment's ReplicaSets, the highest revision first.
-    pub fn of(deployment: &StoredDocument, sets: &[&ObjectMeta], view: &dyn ClusterView) -> WantedSources {
+    pub fn of<'a>(
+        deployment: &StoredDocument,
+        sets: impl Iterator<Item = &'a ObjectMeta>,
+        view: &dyn ClusterView,
+    ) -> WantedSources {
         let mut wanted = WantedSources { is_guarded: releases::is_guarded(deployment.meta()), ..Default::default() };
         let Some(mut pod) = wanted.is_guarded.then(|| templates::pod_of(&deployment.object)).flatten() else {
             return wanted;
         };
-        let earlier: Vec<SourceTable> = sets.iter().map(|set| SourceTable::copies_of(set)).collect();
+        let earlier: Vec<SourceTable> = sets.map(SourceTable::copies_of).collect();
         for (source, is_needed) in sources_of(deployment.meta(), pod.spec_mut()) {
             let key = deployment.key_of(&source.name);
             let latest = earlier.first().and_then(|table| table.0.get(&source)).cloned();
