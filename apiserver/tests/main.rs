@@ -11,6 +11,7 @@ mod claim_decisions;
 mod claim_disks;
 mod claim_places;
 mod claims;
+mod cluster_images;
 mod direct;
 mod encryption;
 mod evictions;

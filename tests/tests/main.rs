@@ -9,6 +9,7 @@ mod bad_input;
 mod check;
 mod claim_data;
 mod clocks;
+mod cluster_images;
 mod encryption;
 mod examples;
 mod floors;

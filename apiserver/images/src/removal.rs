@@ -30,7 +30,8 @@ impl ImageKeepers {
                     continue;
                 }
                 if let Some(workload) = self.stopped_user(&image, &left) {
-                    let refusal = format!("image {} is needed by {workload}, which sleeps", image.spec.image);
+                    let refusal =
+                        format!("image {} stays, because a stopped workload needs it: {workload}", image.spec.image);
                     summary.nodes.iter_mut().for_each(|node| node.error.clone_from(&refusal));
                     continue;
                 }

@@ -1,0 +1,302 @@
+//! Images that belong to the cluster, with a real etcd. The test plays the agents.
+//!
+//! A blob is one hex digit repeated, and its digest is that digit 64 times. So a list of blobs is a word such as `123`.
+
+use std::{
+    collections::BTreeSet,
+    sync::{Arc, Mutex},
+};
+
+use bytes::Bytes;
+use minipod_cluster_images::{
+    AVAILABLE, ClusterImage, DescribedImage, ImageAnswer, ImageBlob, ImageLayer, ImageTable, ImageVersion, ImageWork,
+    REDUNDANT, object_name,
+};
+use minipod_component_base::lock;
+use minipod_proto::{
+    features,
+    v1::{
+        AgentHello, AgentMessage, BlobLossReport, ClusterImageLoadRequest, ClusterImageLoadStart,
+        ClusterImageLoadSummary, ImageListResponse, ImageLoadResponse, ImageRemoveRequest, OpenStream, ReadBlobRequest,
+        TunnelEnd, TunnelFrame, agent_message, cluster_image_load_news::News, cluster_image_load_request::Message,
+        cluster_image_load_start::File, cluster_images_client::ClusterImagesClient,
+        image_blobs_client::ImageBlobsClient, images_client::ImagesClient, nodes_client::NodesClient,
+        open_stream::Request, server_message, tunnel_frame::Frame,
+    },
+};
+use tokio::sync::mpsc;
+use tokio_stream::wrappers::ReceiverStream;
+use tonic::{Code, Status, Streaming, transport::Channel};
+
+use crate::support::*;
+
+const NAME: &str = "docker.io/library/web:1";
+const BLOB_BYTES: usize = 10;
+
+fn digest(digit: char) -> String {
+    format!("sha256:{}", digit.to_string().repeat(64))
+}
+
+fn digit_of(digest: &str) -> char {
+    digest.chars().last().expect("a digest")
+}
+
+fn content(digit: char) -> Bytes {
+    digit.to_string().repeat(BLOB_BYTES).into()
+}
+
+#[derive(Default)]
+struct FakeNode {
+    blobs: BTreeSet<char>,
+    room_bytes: u64,
+    /// Whether it breaks off in the middle of each blob that it sends.
+    is_flaky: bool,
+    table: ImageTable,
+    /// The last digit of the id that the table had for the name, when each pod came.
+    seen_by_pods: Vec<Option<char>>,
+    unpacked: String,
+}
+
+type SharedNode = Arc<Mutex<FakeNode>>;
+
+async fn join(server: &Server, name: &str, room_bytes: u64) -> SharedNode {
+    let mut registered = node(name, "4", "4Gi", "10");
+    registered.status_mut().declared_features.push(features::CLUSTER_IMAGES.into());
+    register(server, registered).await;
+    let state = Arc::new(Mutex::new(FakeNode { room_bytes, ..FakeNode::default() }));
+    let (send, messages) = mpsc::channel(1);
+    let hello = agent_message::Message::Hello(AgentHello { node: name.into(), ..AgentHello::default() });
+    send.send(AgentMessage { message: Some(hello) }).await.expect("room");
+    let (mut client, node) = (server.nodes().await, Arc::clone(&state));
+    let mut session = client.session(ReceiverStream::new(messages)).await.expect("a session").into_inner();
+    tokio::spawn(async move {
+        let _keeps_the_session = send;
+        while let Ok(Some(message)) = session.message().await {
+            match message.message {
+                Some(server_message::Message::ClusterImages(changes)) => lock(&node).table.apply(&changes),
+                Some(server_message::Message::OpenStream(open)) => {
+                    tokio::spawn(serve(client.clone(), open, Arc::clone(&node)));
+                }
+                Some(server_message::Message::PodUpsert(_)) => {
+                    let mut node = lock(&node);
+                    let current = node.table.find("web:1", "").map(|(_, version)| digit_of(&version.id));
+                    node.seen_by_pods.push(current);
+                }
+                _ => {}
+            }
+        }
+    });
+    state
+}
+
+async fn serve(mut client: NodesClient<Channel>, open: OpenStream, node: SharedNode) {
+    let (send, frames) = mpsc::channel(4);
+    send.send(TunnelFrame { frame: Some(Frame::Open(open.stream_id)) }).await.expect("room");
+    let Ok(inbound) = client.tunnel(ReceiverStream::new(frames)).await else { return };
+    let mut inbound = inbound.into_inner();
+    let (answer, code) = match open.request {
+        Some(Request::ImageWork(json)) => work(ImageWork::decode(&json).expect("an order"), &mut inbound, &node).await,
+        _ => (Some(Frame::Images(ImageListResponse::default())), Code::Ok),
+    };
+    for frame in answer.into_iter().chain([Frame::End(TunnelEnd { code: code as i32, message: "fake".into() })]) {
+        let _ = send.send(TunnelFrame { frame: Some(frame) }).await;
+    }
+    while let Ok(Some(_)) = inbound.message().await {}
+}
+
+async fn work(order: ImageWork, inbound: &mut Streaming<TunnelFrame>, node: &SharedNode) -> (Option<Frame>, Code) {
+    let mut received = Vec::new();
+    while matches!(&order, ImageWork::Receive(blobs) if received.len() < blobs.len() * BLOB_BYTES) {
+        let Ok(Some(TunnelFrame { frame: Some(Frame::Data(data)) })) = inbound.message().await else { break };
+        received.extend(data);
+    }
+    let mut node = lock(node);
+    let digits = |blobs: &[ImageBlob]| Vec::from_iter(blobs.iter().map(|blob| digit_of(&blob.digest)));
+    match order {
+        ImageWork::Missing(mut blobs) => {
+            blobs.retain(|blob| !node.blobs.contains(&digit_of(&blob.digest)));
+            (Some(ImageAnswer::Missing { blobs, room_bytes: node.room_bytes }.to_frame()), Code::Ok)
+        }
+        ImageWork::Receive(blobs) if received == Vec::from_iter(digits(&blobs).into_iter().flat_map(content)) => {
+            node.blobs.extend(digits(&blobs));
+            (None, Code::Ok)
+        }
+        ImageWork::Receive(_) => (None, Code::InvalidArgument),
+        ImageWork::Send(blobs) => match digits(&blobs)[0] {
+            digit if !node.blobs.contains(&digit) => (None, Code::NotFound),
+            digit if node.is_flaky => (Some(Frame::Data(content(digit).slice(..3))), Code::Unavailable),
+            digit => (Some(Frame::Data(content(digit))), Code::Ok),
+        },
+        // Each file is a layer, and the last one gives the id.
+        ImageWork::Describe { files, name, .. } => {
+            let blobs = files.into_iter().map(|file| file.blob);
+            let layers = blobs.map(|ImageBlob { digest, bytes }| ImageLayer { diff_id: digest.clone(), digest, bytes });
+            let layers = Vec::from_iter(layers);
+            let version = ImageVersion { id: layers[layers.len() - 1].digest.clone(), layers, ..Default::default() };
+            (Some(ImageAnswer::Described(vec![DescribedImage { names: vec![name], version }]).to_frame()), Code::Ok)
+        }
+        ImageWork::Provide { version, .. } => {
+            node.unpacked.push(digit_of(&version.id));
+            (Some(Frame::ImageLoaded(ImageLoadResponse::default())), Code::Ok)
+        }
+    }
+}
+
+/// Loads an image of these layers, and sends at most `limit` of the wanted blobs. Returns the wanted ones.
+async fn try_load(
+    server: &Server,
+    layers: &str,
+    on_demand: bool,
+    limit: usize,
+) -> Result<(String, ClusterImageLoadSummary), Status> {
+    let files =
+        layers.chars().map(|digit| File { path: digit.into(), digest: digest(digit), bytes: BLOB_BYTES as u64 });
+    let start = ClusterImageLoadStart { files: files.collect(), name: NAME.into(), on_demand, ..Default::default() };
+    let (send, requests) = mpsc::channel(16);
+    send.send(ClusterImageLoadRequest { message: Some(Message::Start(start)) }).await.expect("room");
+    let mut client = ClusterImagesClient::new(server.channel().await);
+    let mut answers = client.load(ReceiverStream::new(requests)).await?.into_inner();
+    let Some(News::Wanted(wanted)) = answers.message().await?.and_then(|news| news.news) else { panic!("no list") };
+    let wanted: String = wanted.digests.iter().map(|digest| digit_of(digest)).collect();
+    for digit in wanted.chars().take(limit) {
+        send.send(ClusterImageLoadRequest { message: Some(Message::Data(content(digit))) }).await.expect("open");
+    }
+    drop(send);
+    let Some(News::Summary(summary)) = answers.message().await?.and_then(|news| news.news) else { panic!("no end") };
+    Ok((wanted, summary))
+}
+
+async fn load(server: &Server, layers: &str, on_demand: bool) -> (String, ClusterImageLoadSummary) {
+    try_load(server, layers, on_demand, usize::MAX).await.expect("the load succeeds")
+}
+
+async fn stored(server: &Server) -> Result<ClusterImage, Status> {
+    let object = server.objects().await.get(get("ClusterImage", "", &object_name(NAME))).await?;
+    Ok(ClusterImage::read(object.get_ref()).expect("a ClusterImage"))
+}
+
+/// Waits until these nodes have whole copies of all versions, and until exactly these conditions are false.
+async fn until_kept(server: &Server, nodes: &str, lacking: &[&str]) {
+    eventually(&format!("the copies are on {nodes:?}"), || async {
+        let image = stored(server).await.map_err(|error| error.to_string())?;
+        let is_kept = |version: &ImageVersion| String::from_iter(BTreeSet::from_iter(version.nodes.clone())) == nodes;
+        let lacks = Vec::from_iter([AVAILABLE, REDUNDANT].into_iter().filter(|kind| image.lacks(kind).is_some()));
+        if image.status.versions.iter().all(is_kept) && lacks == lacking { Ok(()) } else { Err(format!("{image:?}")) }
+    })
+    .await;
+}
+
+async fn read(server: &Server, digit: char) -> Result<Bytes, Status> {
+    let request = ReadBlobRequest { node: "c".into(), digest: digest(digit) };
+    let mut chunks = ImageBlobsClient::new(server.channel().await).read(request).await?.into_inner();
+    let mut bytes = Vec::new();
+    while let Some(chunk) = chunks.message().await? {
+        bytes.extend(chunk.data);
+    }
+    Ok(bytes.into())
+}
+
+async fn report_loss(server: &Server, node: &str) {
+    let report = BlobLossReport { node: node.into() };
+    ImageBlobsClient::new(server.channel().await).report_loss(report).await.expect("the node is checked");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_load_sends_new_blobs_and_nodes_read_them_from_either_keeper() {
+    let cluster = Cluster::start().await;
+    let server = &cluster.server;
+    register(server, node("old", "4", "4Gi", "10")).await;
+    assert_eq!(try_load(server, "1", true, 0).await.expect_err("no keeper").code(), Code::Unimplemented);
+    let [a, b, c] = [join(server, "a", 900).await, join(server, "b", 800).await, join(server, "c", 0).await];
+    assert_eq!(try_load(server, "x", true, 0).await.expect_err("no digest").code(), Code::InvalidArgument);
+    assert_eq!(try_load(server, "12", true, 1).await.expect_err("half of it").code(), Code::Aborted);
+    assert_eq!(stored(server).await.expect_err("nothing is recorded").code(), Code::NotFound);
+
+    let (sent, summary) = load(server, "12", false).await;
+    assert_eq!((sent.as_str(), summary.images[0].keepers.concat().as_str()), ("12", "ab"));
+    assert_eq!((summary.older_nodes.concat().as_str(), summary.nodes.len(), summary.warnings.len()), ("old", 3, 0));
+    let (sent, summary) = load(server, "13", true).await;
+    assert_eq!((sent.as_str(), summary.images[0].is_unchanged), ("3", false));
+    let kept = [&a, &b, &c].map(|node| String::from_iter(lock(node).blobs.clone()));
+    assert_eq!((kept, lock(&c).unpacked.clone()), (["123", "123", ""].map(String::from), "2".to_owned()));
+
+    let mut bound = pod("p", "100m", "10Mi");
+    bound.spec_mut().node_name = "c".into();
+    create_pod(server, bound).await;
+    let seen = eventually("the pod comes", || async { lock(&c).seen_by_pods.first().copied().ok_or(String::new()) });
+    assert_eq!(seen.await, Some('3'));
+
+    let before = stored(server).await.expect("the image");
+    let (sent, summary) = load(server, "13", true).await;
+    assert_eq!((sent.as_str(), summary.images[0].is_unchanged), ("", true));
+    assert_eq!(stored(server).await.expect("the image"), before);
+
+    lock(&a).is_flaky = true;
+    assert_eq!(read(server, '2').await.expect("b gives the rest"), content('2'));
+    lock(&b).is_flaky = true;
+    let failure = read(server, '2').await.expect_err("both break off");
+    assert!(failure.message().contains("node a: fake; node b: fake"), "{failure}");
+    lock(&a).blobs.insert('f');
+    assert_eq!(read(server, 'f').await.expect_err("a blob of no image").code(), Code::NotFound);
+
+    server.objects().await.delete(delete("Node", "", "old")).await.expect("deleted");
+    until_gone(server, "Node", "", "old").await;
+    let mut images = ImagesClient::new(server.channel().await);
+    images.remove(ImageRemoveRequest { nodes: vec!["a".into()], images: vec!["web:1".into()] }).await.expect("removed");
+    assert_eq!(stored(server).await.expect("a removal on one node leaves the image"), before);
+    let removed = images.remove(ImageRemoveRequest { nodes: Vec::new(), images: vec!["web:1".into()] }).await;
+    let rows = Vec::from_iter(removed.expect("removed").get_ref().nodes.iter().map(|node| node.images.len()));
+    assert_eq!(rows, [2, 2, 0]);
+    eventually("the table is empty", || async { lock(&a).table.rows.is_empty().then_some(()).ok_or(String::new()) })
+        .await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn lost_and_damaged_copies_are_made_again() {
+    let cluster = Cluster::start().await;
+    let server = &cluster.server;
+    let a = join(server, "a", 900).await;
+    assert!(load(server, "12", true).await.1.warnings[0].contains("only node a"));
+    until_kept(server, "a", &[REDUNDANT]).await;
+    let b = join(server, "b", 800).await;
+    until_kept(server, "ab", &[]).await;
+
+    // No node has a whole copy, but together they have each blob.
+    lock(&a).blobs.remove(&'1');
+    lock(&b).blobs.remove(&'2');
+    report_loss(server, "a").await;
+    report_loss(server, "b").await;
+    let are_whole = || [&a, &b].iter().all(|node| lock(node).blobs.len() == 2);
+    eventually("the repair", || async { are_whole().then_some(()).ok_or(String::new()) }).await;
+    until_kept(server, "ab", &[]).await;
+
+    let c = join(server, "c", 700).await;
+    server.objects().await.delete(delete("Node", "", "a")).await.expect("deleted");
+    until_kept(server, "bc", &[]).await;
+
+    lock(&b).blobs.remove(&'1');
+    lock(&c).blobs.remove(&'1');
+    report_loss(server, "b").await;
+    report_loss(server, "c").await;
+    until_kept(server, "", &[AVAILABLE, REDUNDANT]).await;
+    eventually("the event", || async {
+        let events = format!("{:?}", server.objects().await.list(list("Event")).await);
+        if events.contains("no node can give docker.io/library/web:1") { Ok(()) } else { Err(events) }
+    })
+    .await;
+    assert_eq!(load(server, "12", true).await.0, "1");
+    until_kept(server, "bc", &[]).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_client_cannot_create_an_image_with_versions_or_under_another_name() {
+    let cluster = Cluster::start().await;
+    let mut objects = cluster.server.objects().await;
+    let mut image = ClusterImage::new(NAME);
+    image.status.versions.push(ImageVersion { id: digest('1'), current: true, ..ImageVersion::default() });
+    objects.create(create(image.to_object())).await.expect("created");
+    assert_eq!(stored(&cluster.server).await.expect("the object").status.versions, []);
+    image.metadata.name = "web".into();
+    let refusal = objects.create(create(image.to_object())).await.expect_err("a second object for the name");
+    assert!(refusal.message().contains(&object_name(NAME)), "{refusal}");
+}
