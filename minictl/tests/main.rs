@@ -11,6 +11,7 @@ mod help;
 mod images;
 mod kubectl;
 mod network;
+mod releases;
 mod restore;
 mod sidecars;
 mod terminal;
