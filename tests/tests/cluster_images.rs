@@ -83,7 +83,7 @@ async fn version_in(cluster: &Cluster, reference: &str) -> String {
 async fn a_loaded_image_reaches_later_nodes_and_outlives_its_keepers() {
     let nodes = ["node-a", "node-b", "node-c"].map(|name| NodeOptions::with_memory(name, "1Gi"));
     let options =
-        Options { apiserver_args: vec!["--node-grace=5s".to_owned()], ..Options::new(bin_dir(), nodes.into()) };
+        Options { apiserver_flags: vec!["--node-grace=5s".to_owned()], ..Options::new(bin_dir(), nodes.into()) };
     let mut cluster = Cluster::start_with(options).await;
     cluster.local.power_off("node-c").expect("off");
     let dir = tempfile::tempdir().expect("a directory");
