@@ -1,4 +1,11 @@
-//! The strategy of Deployments.
+//! The strategy of Deployments, and the rules for the annotations of guarded releases.
+
+use minipod_api_types::release_sources::{self, COPIES, PINNED_IMAGES};
+use minipod_proto::{
+    Kind, names,
+    problem::{Problem, near},
+    releases::{self, IGNORES, READY_LIMIT, RECORD, RELEASE, ReleaseSettings, SETTINGS},
+};
 
 use crate::{Generation, KindFacts, MetadataField, ObjectDraft, WriteContext, shared::sleep, strategy::Strategy};
 
@@ -11,10 +18,67 @@ impl Strategy for DeploymentStrategy {
         generation: Generation::CountsSpecAndAnnotations,
         immutable: &["spec.selector"],
         status_metadata: &[MetadataField::Annotations, MetadataField::Finalizers],
+        // `kubectl rollout undo` sends the records of a ReplicaSet too.
+        record_annotations: &[RECORD, READY_LIMIT, COPIES, PINNED_IMAGES],
         ..KindFacts::DEFAULT
     };
 
     fn prepare_write(&self, _: Option<&ObjectDraft>, new: &mut ObjectDraft, context: &WriteContext) {
         sleep::enforce(new, context);
+        // An earlier release may have stored the annotation, and an upgrade must not change a rollout.
+        if context.client.is_some() {
+            let meta = new.meta_mut();
+            meta.annotations.remove(releases::ENFORCED);
+            if releases::asks_for_guard(meta) {
+                meta.annotations.insert(releases::ENFORCED.to_owned(), "true".to_owned());
+            }
+        }
     }
+}
+
+/// The wrong annotations for releases. One that is stored already is no problem, so that the object can still change.
+pub(crate) fn release_problems(old: Option<&ObjectDraft>, new: &ObjectDraft) -> Vec<Problem> {
+    let mut problems = all_release_problems(new);
+    if !problems.is_empty() {
+        let stored = old.map(all_release_problems).unwrap_or_default();
+        problems.retain(|problem| !stored.contains(problem));
+    }
+    problems
+}
+
+fn all_release_problems(object: &ObjectDraft) -> Vec<Problem> {
+    let meta = object.meta();
+    match object.kind_of() {
+        Some(Kind::Deployment) => {}
+        // The owner of such a workload would rely on a guard that does not exist.
+        Some(Kind::StatefulSet | Kind::DaemonSet) if meta.annotations.contains_key(RELEASE) => {
+            return vec![Problem::forbidden(releases::path_of(RELEASE), "only Deployments have guarded releases")];
+        }
+        _ => return Vec::new(),
+    }
+    let mut problems = ReleaseSettings::problems(&meta.annotations);
+    let wrong = release_sources::ignored(meta).find_map(|entry| match entry {
+        Ok(source) => names::dns_subdomain(&source.name).is_err().then(|| source.to_string()),
+        Err(text) => Some(text.to_owned()),
+    });
+    let wanted = "want a list such as Secret/tls,ConfigMap/flags";
+    problems.extend(wrong.map(|entry| Problem::found(releases::path_of(IGNORES), entry, wanted)));
+    let of_pods = &object.content()["spec"]["template"]["metadata"]["annotations"];
+    problems.extend(SETTINGS.into_iter().filter(|name| !of_pods[name].is_null()).map(|name| {
+        let path = format!("spec.template.metadata.annotations[{name}]");
+        Problem::forbidden(path, "it has no effect on pods: move it to metadata.annotations of the Deployment")
+    }));
+    problems
+}
+
+/// A warning for each annotation of a Deployment whose name is nearly one of those for releases.
+#[must_use]
+pub fn misspelled_release_annotations(object: &ObjectDraft) -> Vec<String> {
+    let is_deployment = object.kind_of() == Some(Kind::Deployment);
+    let names = object.meta().annotations.keys().filter(|name| is_deployment && !SETTINGS.contains(&name.as_str()));
+    let warning = |name: &String| {
+        let meant = near(name, SETTINGS.into_iter())?;
+        Some(format!("metadata.annotations[{name}] has no effect: did you mean {meant}?"))
+    };
+    names.filter_map(warning).collect()
 }

@@ -70,6 +70,7 @@ use minipod_kube_schema::RuleError;
 use minipod_proto::{Kind, defaults, problem::Problem, v1::Object};
 
 pub use self::{
+    deployment::misspelled_release_annotations,
     draft::ObjectDraft,
     facts::{Generation, KindFacts},
     priority_class::BUILT_IN_CLASSES,

@@ -136,6 +136,39 @@ fn ignored_traffic_is_checked_and_takes_effect_with_a_write_of_a_client() {
 }
 
 #[test]
+fn the_annotations_for_releases_are_checked_and_take_effect_with_a_write_of_a_client() {
+    use minipod_proto::releases::{BACK_WITH_CLAIMS, GUARDED, IGNORES, RECORD, RELEASE, WATCH, is_guarded};
+
+    let workload = |kind: Kind, name: &str, value: &str| {
+        let template = "{metadata: {labels: {a: b}}, spec: {containers: [{name: c, image: i}]}}";
+        let mut workload =
+            object(kind, &format!("spec: {{selector: {{matchLabels: {{a: b}}}}, template: {template}}}"));
+        workload.meta_mut().expect("metadata").annotations.insert(name.to_owned(), value.to_owned());
+        workload
+    };
+    let (user, stored) = (User::default(), workload(Kind::Deployment, RELEASE, GUARDED));
+    assert!(!is_guarded(updated(&stored, stored.clone(), None).expect("valid").meta()));
+    assert!(is_guarded(updated(&stored, stored.clone(), Some(&user)).expect("valid").meta()));
+    let forged = updated(&stored, workload(Kind::Deployment, RECORD, "{}"), Some(&user)).expect("valid");
+    assert!(!forged.meta().annotations.contains_key(RECORD));
+    validate(None, &workload(Kind::StatefulSet, RELEASE, GUARDED), Subresource::None).expect_err("no guard");
+    for (name, valid, wrong) in [
+        (RELEASE, GUARDED, "guarded|true"),
+        (WATCH, "1h", "0|500ms|61m|soon"),
+        (BACK_WITH_CLAIMS, "false", "yes"),
+        (IGNORES, "Secret/tls, configmap/flags", "tls|Pod/a|Secret/a b"),
+    ] {
+        updated(&stored, workload(Kind::Deployment, name, valid), Some(&user)).expect(valid);
+        for value in wrong.split('|') {
+            let new = workload(Kind::Deployment, name, value);
+            let error = updated(&stored, new.clone(), Some(&user)).expect_err(value).to_string();
+            assert!(error.contains(name) && error.contains(&format!("{value:?}")), "{error}");
+            updated(&new, new.clone(), Some(&user)).expect("an earlier release has stored it");
+        }
+    }
+}
+
+#[test]
 fn the_annotations_for_sleep_are_checked_and_take_effect_with_a_write_of_a_client() {
     use minipod_api_types::dormant::is_enforced;
     use minipod_proto::sleep::AFTER;

@@ -10,6 +10,7 @@
 //! | [`session`] | the stream of one agent; [`sources`] sends ConfigMaps, Secrets and volume claims on it |
 //! | [`volumes`] | tells nodes how to mount PersistentVolumes, and records their CSI drivers |
 //! | [`pod_streams`] | opens the streams of logs, exec, attach, copy and port-forward |
+//! | [`last_lines`] | keeps the end of the log of the pod that has made a release fail |
 //! | `old_pods` | gives pods the form for agents of earlier releases |
 //! | [`reports`] | the agent's reports while they wait for the store |
 //! | [`routes`] | the table of routes between the nodes, and the messages that send it to the agents |
@@ -40,6 +41,7 @@ pub mod gateway;
 pub mod holders;
 mod image_table;
 pub mod labels;
+pub mod last_lines;
 mod lease;
 pub mod moving_addresses;
 pub mod network;

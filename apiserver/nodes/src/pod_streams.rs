@@ -16,7 +16,7 @@ use minipod_apiserver_write::{
 };
 use minipod_identity::User;
 use minipod_proto::{
-    Kind, Resource,
+    Kind, Resource, releases,
     v1::{
         AttachStart, CopyFrame, CopyStart, ExecFrame, ExecStart, LogChunk, LogsRequest, Pod, PortFrame, PortStart,
         exec_frame, open_stream::Request as RequestKind, tunnel_frame::Frame,
@@ -25,6 +25,8 @@ use minipod_proto::{
 use serde_json::json;
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
+
+use crate::last_lines;
 
 /// The outputs that the client of an exec or attach has asked for. Webhooks and policies get them.
 #[derive(Clone, Copy, Default)]
@@ -127,6 +129,14 @@ impl PodStreams {
 
     /// Reads the log of a container.
     pub async fn open_logs(&self, user: &User, mut request: LogsRequest) -> Result<Output<LogChunk>, ApiError> {
+        if request.container == releases::LAST_LINES {
+            let lines = last_lines::read(&self.chain.registry, &self.tunnels, &request.namespace, &request.pod);
+            let chunk = LogChunk { data: Box::pin(lines).await?, missed_lines: 0 };
+            let (out, receiver) = mpsc::channel(1);
+            // The channel has room for it.
+            let _ = out.try_send(Ok(chunk));
+            return Ok(ReceiverStream::new(receiver));
+        }
         let (pod, node, container) = self.find(&request.namespace, &request.pod, &request.container).await?;
         request.container = container;
         let tunnel = self.tunnels.open_for(Party::user(user), &node, RequestKind::Logs(request), pod.uid()).await?;

@@ -10,6 +10,7 @@
 
 mod autoscalers;
 mod built_in;
+mod failed_releases;
 mod leader;
 mod perform;
 mod queue;
@@ -168,6 +169,7 @@ impl Controllers {
         if let Some(outcome) = self.check_before_stop(task).await {
             return outcome;
         }
+        self.keep_last_lines(task).await;
         let mut brake = lock(&self.brakes).remove(task).unwrap_or_default();
         let refusal = refusal.or_else(|| brake.refusal().map(str::to_owned));
         let outcome = self.step_with(task, refusal.as_deref(), &mut brake).await;
@@ -255,6 +257,7 @@ impl Controller for Controllers {
             self.forget(kind, &entry.key, queue);
         }
         queue.extend(self.after_extension(entry));
+        self.forget_last_lines(old.as_deref(), new.as_deref());
         // The Sidecar of a helper may be gone, or no longer select the pod.
         let sources = entry.outline.helpers.iter().flat_map(|helpers| &helpers.sources);
         let pod = new.as_ref().or(old.as_ref()).and_then(|object| object.as_pod());

@@ -4,17 +4,18 @@
 use std::collections::BTreeMap;
 
 use minipod_api_types::{dormant, service_traffic};
-use minipod_proto::{Kind, sleep_ignore, v1::ObjectMeta};
+use minipod_proto::{Kind, releases, sleep_ignore, v1::ObjectMeta};
 
 use crate::{Subresource, WriteContext, facts_of};
 
 pub(crate) const COPIED_LABELS: &str = "minipod.dev/copied-labels";
 pub(crate) const COPIED_ANNOTATIONS: &str = "minipod.dev/copied-annotations";
 /// These marks give an object its effect. They follow from a write of the whole object, and never of its status.
-const MARKS: [&str; 5] = [
+const MARKS: [&str; 6] = [
     dormant::ENFORCED,
     service_traffic::TRAFFIC_MARK,
     sleep_ignore::ENFORCED,
+    releases::ENFORCED,
     dormant::QUOTA_SCOPE_MARK,
     dormant::CUSTOM_COUNTS_MARK,
 ];

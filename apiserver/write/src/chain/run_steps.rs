@@ -171,8 +171,9 @@ impl<'a> Admission<'a> {
                 Step::IngressAnnotations if kind == Kind::IngressClass => {
                     ingress_class::check(&registry.cache, old, new)?
                 }
-                Step::SleepAnnotations => {
-                    notes::add(|notes| notes.warnings.extend(kinds::misspelled_sleep_annotations(new)))
+                Step::WorkloadAnnotations => {
+                    notes::add(|notes| notes.warnings.extend(kinds::misspelled_sleep_annotations(new)));
+                    notes::add(|notes| notes.warnings.extend(kinds::misspelled_release_annotations(new)));
                 }
                 Step::Policies if self.has_admission_rules => {
                     Box::pin(extensions.check_policies(request, Payload::Object { old, new })).await?;

@@ -63,8 +63,8 @@ pub enum Step {
     TypeChecking,
     /// Marks an Ingress as written, and warns of all that the gateway cannot follow in it or in an IngressClass.
     IngressAnnotations,
-    /// Warns of a misspelled annotation for sleep.
-    SleepAnnotations,
+    /// Warns of a misspelled annotation for sleep or for releases.
+    WorkloadAnnotations,
     /// Runs the ValidatingAdmissionPolicies.
     Policies,
     /// Lets the users' webhooks refuse the write.
@@ -125,7 +125,7 @@ const STEPS: &[Row] = &[
     Row { step: Step::PodSecurity, operations: &[Create, Update], skipped_by: NOBODY },
     Row { step: Step::TypeChecking, operations: &[Create, Update], skipped_by: ALL_BUT_CLIENTS },
     Row { step: Step::IngressAnnotations, operations: &[Create, Update], skipped_by: ALL_BUT_CLIENTS },
-    Row { step: Step::SleepAnnotations, operations: &[Create, Update], skipped_by: ALL_BUT_CLIENTS },
+    Row { step: Step::WorkloadAnnotations, operations: &[Create, Update], skipped_by: ALL_BUT_CLIENTS },
     Row { step: Step::Policies, operations: ALL, skipped_by: BOOTSTRAP },
     Row { step: Step::ValidatingWebhooks, operations: ALL, skipped_by: BOOTSTRAP },
     // The garbage collector must finish even if the conversion webhook is uninstalled.

@@ -2,7 +2,7 @@
 
 use minipod_api_types::dormant::Dormancy;
 use minipod_identity::rbac::{ClusterRole, policy::impersonation};
-use minipod_proto::{Kind, names, v1::Object};
+use minipod_proto::{Kind, names, releases, v1::Object};
 
 use crate::check::facts::Facts;
 use crate::check::finding::{Judgement, LISTED_KINDS};
@@ -14,7 +14,8 @@ pub(super) fn judge(facts: &Facts, out: &mut Judgement) {
 }
 
 fn warning(kind: Kind, object: &Object) -> Option<String> {
-    let Dormancy { lack, advice, patch } = Dormancy::of(object).or_else(|| of_role(kind, object))?;
+    let Dormancy { lack, advice, patch } =
+        Dormancy::of(object).or_else(|| of_role(kind, object)).or_else(|| of_deployment(kind, object))?;
     let meta = object.meta();
     let namespace = if kind.namespaced() { format!(" -n {}", meta.namespace) } else { String::new() };
     // The name of a request may have characters that a shell would interpret.
@@ -26,6 +27,12 @@ fn warning(kind: Kind, object: &Object) -> Option<String> {
     };
     let key = object.key();
     Some(format!("{kind} {key} {lack}, because an earlier version has stored it. {}", remedy.trim_end_matches(". ")))
+}
+
+fn of_deployment(kind: Kind, object: &Object) -> Option<Dormancy> {
+    let meta = object.meta();
+    let is_dormant = kind == Kind::Deployment && releases::asks_for_guard(meta) && !releases::is_guarded(meta);
+    is_dormant.then(|| Dormancy { lack: "has no guarded releases".to_owned(), advice: "", patch: None })
 }
 
 fn of_role(kind: Kind, object: &Object) -> Option<Dormancy> {
@@ -82,6 +89,18 @@ mod tests {
         });
         assert_eq!(found.len(), 2, "{found:?}");
         assert!(found.iter().all(|text| text.contains("stored allows no constrained impersonation")), "{found:?}");
+    }
+
+    #[test]
+    fn only_a_guarded_deployment_that_nobody_has_written_again_is_listed() {
+        let found = warnings(&[Kind::Deployment], |kind| {
+            let deployment = |name: &str, mark: &str| {
+                let meta = json!({"name": name, "annotations": {(releases::RELEASE): releases::GUARDED, mark: "true"}});
+                Document::from_json(json!({"kind": kind.name(), "metadata": meta})).expect("JSON")
+            };
+            vec![deployment("stored", "a"), deployment("written", releases::ENFORCED)]
+        });
+        assert!(matches!(&found[..], [only] if only.contains("stored has no guarded releases")), "{found:?}");
     }
 
     #[test]

@@ -1,0 +1,120 @@
+//! Keeps the last lines of the pod that has made a guarded release fail, because the way back deletes that pod.
+//!
+//! The lines have keys of their own in the store, and are in no object. So the call for logs is the only way to them.
+
+use std::time::Duration;
+
+use bytes::Bytes;
+use minipod_api_types::ClusterView;
+use minipod_apiserver_storage::{KeyWrite, error::ApiError, keys};
+use minipod_apiserver_tunnels::Tunnels;
+use minipod_apiserver_write::registry::Registry;
+use minipod_proto::{
+    Kind, Resource,
+    releases::{FailedPod, ReleaseVerdict},
+    v1::{LogsRequest, ObjectMeta, Pod, open_stream::Request, tunnel_frame::Frame},
+};
+
+/// The start of the keys. `NAMESPACE/POD` follows.
+const KEY_PREFIX: &str = "/minipod/lastlines/";
+const LINES: i64 = 20;
+/// Of longer lines only the end is kept.
+const KEPT_BYTES: usize = 8 << 10;
+const READ_BYTES: i64 = 1 << 20;
+/// The way back waits for the node, so a node that hangs must not hold it.
+const PATIENCE: Duration = Duration::from_secs(2);
+
+/// The pod that the verdict of a Deployment blames.
+pub fn failed_pod_of(deployment: &ObjectMeta) -> Option<FailedPod> {
+    ReleaseVerdict::of(deployment)?.failed_pod
+}
+
+/// Stores the lines of a pod that still exists, unless they are stored already.
+///
+/// # Errors
+/// When the store fails.
+pub async fn keep(registry: &Registry, tunnels: &Tunnels, namespace: &str, pod: &FailedPod) -> Result<(), ApiError> {
+    let key = format!("{namespace}/{}", pod.name);
+    if registry.cache.has(Kind::Pod, &key) && stored(registry, &key).await?.is_none() {
+        let lines = of_node(registry, tunnels, &key, &pod.container).await;
+        registry.storage.put(vec![KeyWrite::Put(format!("{KEY_PREFIX}{key}").into_bytes(), lines)]).await?;
+    }
+    Ok(())
+}
+
+/// The lines of a pod that a Deployment blames. They come from its node until they are stored.
+pub(crate) async fn read(
+    registry: &Registry,
+    tunnels: &Tunnels,
+    namespace: &str,
+    pod: &str,
+) -> Result<Bytes, ApiError> {
+    let key = keys::object_key(Kind::Pod, namespace, pod)?;
+    registry.catch_up().await?;
+    let blamed = find_blamed(registry, &key).ok_or_else(|| ApiError::NotFound { kind: Kind::Pod, key: key.clone() })?;
+    Ok(match stored(registry, &key).await? {
+        Some(lines) => lines.into(),
+        None => of_node(registry, tunnels, &key, &blamed.container).await.into(),
+    })
+}
+
+/// Deletes the lines of the pods that no Deployment blames any more.
+///
+/// # Errors
+/// When the store fails. The next call deletes these lines too.
+pub async fn delete_unused(registry: &Registry) -> Result<(), ApiError> {
+    let (items, _) = registry.storage.all(KEY_PREFIX, 0).await?;
+    // A verdict is older than its lines.
+    registry.catch_up().await?;
+    for item in items {
+        let key = String::from_utf8_lossy(item.key.get(KEY_PREFIX.len()..).unwrap_or_default()).into_owned();
+        if find_blamed(registry, &key).is_none() {
+            registry.storage.put(vec![KeyWrite::Delete(item.key)]).await?;
+        }
+    }
+    Ok(())
+}
+
+/// `key` is that of the pod.
+fn find_blamed(registry: &Registry, key: &str) -> Option<FailedPod> {
+    let (namespace, name) = key.split_once('/')?;
+    let deployments = ClusterView::list(&*registry.cache, Kind::Deployment, namespace);
+    deployments.iter().filter_map(|deployment| failed_pod_of(deployment.meta())).find(|pod| pod.name == name)
+}
+
+async fn stored(registry: &Registry, key: &str) -> Result<Option<Vec<u8>>, ApiError> {
+    Ok(registry.storage.get(format!("{KEY_PREFIX}{key}")).await?.0.map(|item| item.value))
+}
+
+/// Empty if the container has not run, or if its node does not answer.
+async fn of_node(registry: &Registry, tunnels: &Tunnels, key: &str, container: &str) -> Vec<u8> {
+    let object = ClusterView::get(&*registry.cache, Kind::Pod, key);
+    let Some(pod) = object.as_ref().and_then(|object| object.as_pod()) else { return Vec::new() };
+    let both_runs = async {
+        // The container may restart at any moment. If it has a previous run, that run has shown the fault.
+        let current = of_run(tunnels, pod, container, false).await;
+        of_run(tunnels, pod, container, true).await.or(current)
+    };
+    tokio::time::timeout(PATIENCE, both_runs).await.ok().flatten().unwrap_or_default()
+}
+
+async fn of_run(tunnels: &Tunnels, pod: &Pod, container: &str, previous: bool) -> Option<Vec<u8>> {
+    let request = LogsRequest {
+        namespace: pod.namespace().to_owned(),
+        pod: pod.name().to_owned(),
+        container: container.to_owned(),
+        previous,
+        tail_lines: Some(LINES),
+        limit_bytes: Some(READ_BYTES),
+        ..LogsRequest::default()
+    };
+    let mut tunnel = tunnels.open(pod.node_name()?, Request::Logs(request), pod.uid()).await.ok()?;
+    let mut lines = Vec::new();
+    while let Some(frame) = tunnel.next().await.ok()? {
+        if let Frame::Data(data) = frame {
+            lines.extend_from_slice(&data);
+            lines.drain(..lines.len().saturating_sub(KEPT_BYTES));
+        }
+    }
+    Some(lines)
+}

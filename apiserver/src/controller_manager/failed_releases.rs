@@ -1,0 +1,36 @@
+//! Says when the [`last_lines`] of a failed release are stored and deleted.
+
+use std::sync::Arc;
+
+use minipod_apiserver_nodes::last_lines;
+use minipod_controllers::ControllerTask;
+use minipod_proto::{Kind, v1::Object};
+
+use super::Controllers;
+
+impl Controllers {
+    /// Runs before each plan. The plan that fails a release deletes no pod, so the pod is still there.
+    pub(super) async fn keep_last_lines(&self, task: &ControllerTask) {
+        let ControllerTask::Control(Kind::Deployment, key) = task else { return };
+        let Some(entry) = self.cache().get(Kind::Deployment, key) else { return };
+        let Some(pod) = last_lines::failed_pod_of(entry.object.meta()) else { return };
+        let kept = Box::pin(last_lines::keep(&self.chain.registry, &self.usage.tunnels, entry.namespace(), &pod));
+        if let Err(error) = kept.await {
+            tracing::debug!(deployment = key, %error, "cannot keep the last lines of a failed release");
+        }
+    }
+
+    /// Deletes the lines when their Deployment has another verdict, or is gone.
+    pub(super) fn forget_last_lines(&self, before: Option<&Object>, after: Option<&Object>) {
+        let deployment = before.filter(|object| object.kind_of() == Some(Kind::Deployment));
+        let Some(pod) = deployment.and_then(|object| last_lines::failed_pod_of(object.meta())) else { return };
+        if after.and_then(|object| last_lines::failed_pod_of(object.meta())) != Some(pod) {
+            let registry = Arc::clone(&self.chain.registry);
+            tokio::spawn(async move {
+                if let Err(error) = last_lines::delete_unused(&registry).await {
+                    tracing::debug!(%error, "cannot delete the last lines of a failed release");
+                }
+            });
+        }
+    }
+}
