@@ -1,27 +1,44 @@
-//! Translates a compose project into ordinary objects, and into a plan for `minictl compose up`. It does no I/O.
+//! Translates a compose project into ordinary objects, and into a plan for `minictl compose up`. The crate does no I/O:
+//! it reads local files through [`LocalFiles`]. `docs/compose.md` says what each key becomes.
+//!
+//! | module | job |
+//! |---|---|
+//! | `translation` | the steps, and what each service waits for. Read it first |
+//! | `groups` | the services that share a pod, the one-off services, and their order |
+//! | `pod`, `workload` | one pod, and its Deployment or Job |
+//! | `process`, `health`, `security`, `resources` | the keys of a container |
+//! | `mounts`, `claims`, `files` | volumes, and their claims, ConfigMaps and Secrets |
+//! | `service_names`, `networks`, `entrances` | Services, NetworkPolicies and Ingresses |
+//! | `extension`, `other_keys` | `x-minipod`, and the keys that are refused or have no effect |
+//! | `draft`, `findings`, `object_set` | the results so far |
 #![forbid(unsafe_code)]
 
+mod claims;
+mod draft;
+mod entrances;
+mod extension;
+mod files;
+mod findings;
+mod groups;
+mod health;
 mod local;
+mod mounts;
+mod names;
+mod networks;
+mod object_set;
+mod other_keys;
 mod plan;
+mod pod;
+mod process;
+mod resources;
+mod security;
+mod service_names;
+#[cfg(test)]
+mod tests;
+mod translation;
+mod workload;
 
 pub use local::{LocalEntry, LocalFiles, PinnedImages};
-use minipod_compose_file::{ComposeProblems, ComposeProject};
+pub use names::object_name;
 pub use plan::*;
-
-/// The name of the objects for a name of the file, and of the namespace for a project's name.
-#[must_use]
-pub fn object_name(name: &str) -> String {
-    name.to_ascii_lowercase().replace(['_', '.'], "-")
-}
-
-/// Translates a project. Equal inputs give equal plans.
-///
-/// # Errors
-/// All keys that minipod refuses.
-pub fn translate(
-    _project: &ComposeProject,
-    _files: &dyn LocalFiles,
-    _images: &PinnedImages,
-) -> Result<ComposePlan, ComposeProblems> {
-    Err(ComposeProblems::default())
-}
+pub use translation::translate;

@@ -97,7 +97,7 @@ pub struct PlannedService {
 pub struct AwaitedService {
     /// Its name in the file.
     pub service: String,
-    /// `Started`: a container of its present template runs or has run. `Healthy`: its rollout is complete.
+    /// `Started`: a container of its present template runs or has run. `Healthy`: its new pods are ready.
     /// `CompletedSuccessfully`: its Job is complete.
     pub condition: DependencyCondition,
     /// If false, its failure is only a warning.

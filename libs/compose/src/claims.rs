@@ -1,0 +1,119 @@
+//! Makes claims, and keeps the services that share one on one node.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use minipod_compose_file::{ComposeProblem, FilePlace};
+use minipod_proto::{
+    Kind,
+    claims::ONE_NODE,
+    v1::{PersistentVolumeClaimVolumeSource, Volume},
+};
+use serde_json::json;
+
+use crate::{
+    draft::{PodDraft, ProjectDraft},
+    extension::VolumeExtension,
+    groups::ServiceGroup,
+    names::{label_of, object_name},
+    object_set::DraftObject,
+    other_keys::LABELS,
+    resources::NODE_LABEL,
+};
+
+/// The built-in class does not enforce a size.
+const DEFAULT_SIZE: &str = "1Gi";
+
+/// The volume of a pod for a claim.
+pub(crate) fn volume_of(claim: &str) -> Volume {
+    let source = PersistentVolumeClaimVolumeSource { claim_name: claim.to_owned(), read_only: false };
+    Volume { name: label_of(&[claim]), persistent_volume_claim: Some(source), ..Volume::default() }
+}
+
+/// Adds a claim. `key` says where it comes from.
+pub(crate) fn add(draft: &mut ProjectDraft, name: &str, (place, key): (&FilePlace, String), own: &VolumeExtension) {
+    let defaults = &draft.volume_defaults;
+    let size = own.size.as_deref().or(defaults.size.as_deref()).unwrap_or(DEFAULT_SIZE);
+    let mut spec = json!({"accessModes": [ONE_NODE], "resources": {"requests": {"storage": size}}});
+    if let Some(class) = own.class.as_deref().or(defaults.class.as_deref()) {
+        spec["storageClassName"] = class.into();
+    }
+    let (kind, name, place) = (Kind::PersistentVolumeClaim, name.to_owned(), place.clone());
+    draft.add(DraftObject { kind, name, key, place, owner: None, fields: json!({"spec": spec}) }, &[]);
+}
+
+/// Makes the claims of the project's `volumes`, and returns their names by the volumes' names.
+pub(crate) fn of_named_volumes<'a>(draft: &mut ProjectDraft<'a>) -> BTreeMap<&'a str, String> {
+    let mut claims = BTreeMap::new();
+    for (name, volume) in &draft.project.volumes {
+        let key = format!("volumes.{name}");
+        let findings = &mut draft.findings;
+        let extension = VolumeExtension::read(volume.minipod.as_ref(), format!("{key}.x-minipod"), findings);
+        if volume.external {
+            let claim = object_name(volume.name.as_ref().map_or(name, |name| &name.value));
+            let advice = format!("is external: create the PersistentVolumeClaim {claim}, or remove `external`");
+            draft.objects.add_external(
+                Kind::PersistentVolumeClaim,
+                &claim,
+                ComposeProblem::new(&volume.place, &key, advice),
+                &[],
+            );
+            if let Some(section) = &volume.minipod {
+                findings.without_effect(&section.place, format!("{key}.x-minipod"), "the volume is external");
+            }
+            claims.insert(name.as_str(), claim);
+            continue;
+        }
+        let driver = volume.driver.iter().filter(|driver| driver.value != "local");
+        if let Some(option) = driver.chain(volume.driver_opts.values()).next() {
+            let message = "drivers and their options are not supported: mount a path of the node, name a StorageClass \
+                           in `x-minipod: {class: NAME}`, or create a claim and write `external: true`";
+            findings.refuse(&option.place, &key, message);
+        }
+        if let Some(own_name) = &volume.name {
+            findings.without_effect(&own_name.place, format!("{key}.name"), "the claim is named after the key");
+        }
+        if let Some(label) = volume.labels.values().next() {
+            findings.without_effect(&label.place, format!("{key}.labels"), LABELS);
+        }
+        let claim = label_of(&[name]);
+        add(draft, &claim, (&volume.place, key), &extension);
+        claims.insert(name.as_str(), claim);
+    }
+    claims
+}
+
+/// A claim lies on the node of its first pod. If two pods got different nodes, a third with a claim of each could never
+/// start. So all pods that are linked by claims get one claim in common, also if they do not mount it. Unlike an
+/// affinity, that also holds while the other pods are away, and the claims move together.
+pub(crate) fn keep_together(draft: &mut ProjectDraft, groups: &[ServiceGroup], pods: &mut [PodDraft]) {
+    let mut users: BTreeMap<String, Vec<usize>> = BTreeMap::new();
+    for (position, pod) in pods.iter().enumerate() {
+        pod.claims.iter().for_each(|claim| users.entry(claim.clone()).or_default().push(position));
+    }
+    let mut by_use: Vec<String> = users.keys().cloned().collect();
+    by_use.sort_by_key(|claim| std::cmp::Reverse(users[claim].len()));
+    for common in by_use {
+        let (mut linked, mut pending) = (BTreeSet::new(), vec![common.clone()]);
+        while let Some(claim) = pending.pop() {
+            for position in users.remove(&claim).unwrap_or_default() {
+                if linked.insert(position) {
+                    pending.extend(pods[position].claims.iter().cloned());
+                }
+            }
+        }
+        let node = linked.iter().find_map(|position| pods[*position].spec.node_selector.get(NODE_LABEL).cloned());
+        for position in linked {
+            let (pod, leader) = (&mut pods[position], groups[position].leader());
+            pod.add_volume(volume_of(&common));
+            if let Some(node) = &node
+                && pod.spec.node_selector.entry(NODE_LABEL.to_owned()).or_insert_with(|| node.clone()) != node
+            {
+                let message = "shares volumes with a service that names another node: name the same node";
+                draft.findings.refuse(&leader.service.place, leader.key(""), message);
+            }
+        }
+    }
+    for (group, pod) in groups.iter().zip(pods) {
+        pod.claims.iter().for_each(|claim| draft.objects.add_users(Kind::PersistentVolumeClaim, claim, &group.names()));
+    }
+}

@@ -1,0 +1,94 @@
+//! The state of a translation, which the modules for the keys fill.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use minipod_compose_file::{ComposeProject, ComposeService, FilePlace};
+use minipod_proto::{
+    Kind,
+    fill::FillSource,
+    v1::{Container, PodSpec, Volume, VolumeMount},
+};
+use serde_json::Value;
+use sha2::Sha256;
+
+use crate::{
+    extension::{ServiceExtension, VolumeExtension},
+    findings::ComposeFindings,
+    local::LocalFiles,
+    object_set::{ComposeObjectSet, DraftObject},
+    plan::PlannedUpload,
+};
+
+/// The inputs, and the results that belong to no single pod.
+pub(crate) struct ProjectDraft<'a> {
+    pub project: &'a ComposeProject,
+    pub namespace: String,
+    pub files: &'a dyn LocalFiles,
+    pub volume_defaults: VolumeExtension,
+    pub findings: ComposeFindings,
+    pub objects: ComposeObjectSet,
+}
+
+impl ProjectDraft<'_> {
+    /// Adds an object that only this service has.
+    pub fn add_own(&mut self, member: &PodMember, kind: Kind, name: &str, at: (&FilePlace, &str), fields: Value) {
+        let (place, key, owner) = (at.0.clone(), member.key(at.1), Some(member.id.clone()));
+        self.add(DraftObject { kind, name: name.to_owned(), key, place, owner, fields }, &[member.name]);
+    }
+
+    pub fn add(&mut self, draft: DraftObject, users: &[&str]) {
+        self.objects.add(draft, users, &mut self.findings);
+    }
+}
+
+/// A service as a container of a pod.
+pub(crate) struct PodMember<'a> {
+    /// The name in the file.
+    pub name: &'a str,
+    /// The name of its container and objects.
+    pub id: String,
+    pub service: &'a ComposeService,
+    pub extension: ServiceExtension,
+}
+
+impl PodMember<'_> {
+    /// The whole path of one of the service's keys, or of the service if `key` is empty.
+    pub fn key(&self, key: &str) -> String {
+        format!("services.{}{}{key}", self.name, if key.is_empty() { "" } else { "." })
+    }
+
+    pub fn has_network_mode(&self, mode: &str) -> bool {
+        self.service.network_mode.as_ref().is_some_and(|own| own.value == mode)
+    }
+}
+
+/// The template of a workload.
+#[derive(Default)]
+pub(crate) struct PodDraft {
+    pub spec: PodSpec,
+    pub labels: BTreeMap<String, String>,
+    pub annotations: BTreeMap<String, String>,
+    pub fill: BTreeMap<String, FillSource>,
+    pub uploads: Vec<PlannedUpload>,
+    /// Has the contents of the ConfigMaps and Secrets that the pod uses.
+    pub contents: Sha256,
+    /// The old pods must end before new ones start.
+    pub is_exclusive: bool,
+    /// The claims of its volumes.
+    pub claims: BTreeSet<String>,
+}
+
+impl PodDraft {
+    pub fn add_volume(&mut self, volume: Volume) {
+        self.claims.extend(volume.persistent_volume_claim.iter().map(|claim| claim.claim_name.clone()));
+        if !self.spec.volumes.contains(&volume) {
+            self.spec.volumes.push(volume);
+        }
+    }
+
+    /// `mount` gets the volume's name.
+    pub fn mount(&mut self, container: &mut Container, volume: Volume, mount: VolumeMount) {
+        container.volume_mounts.push(VolumeMount { name: volume.name.clone(), ..mount });
+        self.add_volume(volume);
+    }
+}

@@ -1,0 +1,207 @@
+//! Translates the ways from outside to a service: `ports`, and the hosts of `x-minipod`.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use minipod_compose_file::{PortMapping, PortProtocol, Written};
+use minipod_proto::Kind;
+use minipod_routing::{CLASS, HTTP_PORT, HTTPS_PORT, NAMESPACE, POD_LABEL};
+use serde_json::{Value, json};
+
+use crate::{
+    draft::{PodMember, ProjectDraft},
+    names::label_of,
+    networks,
+    plan::{SERVICE_LABEL, ServiceEntrance},
+};
+
+pub(crate) fn protocol_name(protocol: PortProtocol) -> &'static str {
+    match protocol {
+        PortProtocol::Tcp => "TCP",
+        PortProtocol::Udp => "UDP",
+        PortProtocol::Sctp => "SCTP",
+    }
+}
+
+/// A port of a Service.
+pub(crate) fn service_port(port: u16, target: u16, protocol: PortProtocol) -> Value {
+    let protocol = protocol_name(protocol);
+    json!({"name": format!("{}-{port}", protocol.to_ascii_lowercase()), "port": port, "targetPort": target, "protocol": protocol})
+}
+
+/// The ports of its container that a service names.
+pub(crate) fn known_ports(member: &PodMember) -> BTreeSet<(u16, PortProtocol)> {
+    let written = member.service.ports.iter().chain(&member.service.expose);
+    let of_host = member.extension.port.map(|port| (port, PortProtocol::Tcp));
+    written.map(|port| (port.value.target, port.value.protocol)).chain(of_host).collect()
+}
+
+/// The entrances of a project.
+#[derive(Default)]
+pub(crate) struct ProjectEntrances<'a> {
+    /// A service has a host, so the gateway has the ports 80 and 443 of each node.
+    pub has_gateway: bool,
+    /// The service and the container's port for each port of the nodes.
+    pub ports: BTreeMap<(u16, PortProtocol), (&'a str, u16)>,
+    /// The service for each host and path.
+    pub routes: BTreeMap<(String, String), &'a str>,
+    pub of_services: BTreeMap<&'a str, Vec<ServiceEntrance>>,
+}
+
+impl<'a> ProjectEntrances<'a> {
+    /// Adds the Services for `ports`, and returns the ingress rule that lets their clients in.
+    pub fn publish(&mut self, draft: &mut ProjectDraft, member: &PodMember<'a>) -> Option<Value> {
+        let first = &member.service.ports.first()?.place;
+        if member.has_network_mode("host") || networks::is_closed(draft, member) {
+            let reason = "as in Docker, with `network_mode: host` or `none`, and with internal networks alone";
+            draft.findings.without_effect(first, member.key("ports"), reason);
+            return None;
+        }
+        let (fixed_name, any_name) = (label_of(&[&member.id, "published"]), label_of(&[&member.id, "node-ports"]));
+        let (mut fixed, mut any, mut open) = (Vec::new(), Vec::new(), BTreeSet::new());
+        let mut without_number = BTreeSet::new();
+        for written in &member.service.ports {
+            let PortMapping { target, protocol, .. } = written.value;
+            let Some(port) = self.node_port(draft, member, written) else { continue };
+            match port {
+                Some(port) => fixed.push(service_port(port, target, protocol)),
+                None if without_number.insert((target, protocol)) => any.push(service_port(target, target, protocol)),
+                None => continue,
+            }
+            open.insert((target, protocol));
+            let service_object = if port.is_some() { fixed_name.clone() } else { any_name.clone() };
+            self.add(member, ServiceEntrance::Published { service_object, port, target, protocol });
+        }
+        let selector = json!({SERVICE_LABEL: member.id});
+        if !fixed.is_empty() {
+            // Node ports would be a second entrance that the file does not name.
+            let spec = json!({"type": "LoadBalancer", "allocateLoadBalancerNodePorts": false, "selector": selector, "ports": fixed});
+            draft.add_own(member, Kind::Service, &fixed_name, (first, "ports"), json!({"spec": spec}));
+        }
+        if !any.is_empty() {
+            let spec = json!({"type": "NodePort", "selector": selector, "ports": any});
+            draft.add_own(member, Kind::Service, &any_name, (first, "ports"), json!({"spec": spec}));
+        }
+        let ports: Vec<_> =
+            open.iter().map(|(port, protocol)| json!({"port": port, "protocol": protocol_name(*protocol)})).collect();
+        (!ports.is_empty()).then(|| json!({"ports": ports}))
+    }
+
+    fn add(&mut self, member: &PodMember<'a>, entrance: ServiceEntrance) {
+        self.of_services.entry(member.name).or_default().push(entrance);
+    }
+
+    /// `None` if the port is not published, and `Some(None)` if the cluster chooses its number.
+    fn node_port(
+        &mut self,
+        draft: &mut ProjectDraft,
+        member: &PodMember<'a>,
+        written: &Written<PortMapping>,
+    ) -> Option<Option<u16>> {
+        let (mapping, place, key) = (&written.value, &written.place, member.key("ports"));
+        let (target, protocol) = (mapping.target, mapping.protocol);
+        let range = mapping.published.clone().filter(|range| *range.start() > 0);
+        match mapping.host_ip.map(|address| address.to_canonical()) {
+            Some(address) if address.is_loopback() => {
+                draft.findings.note(
+                    place,
+                    key,
+                    "a port on a loopback address is not published. `minictl port-forward` reaches it",
+                );
+                let port = range.map_or(target, |range| *range.start());
+                if protocol == PortProtocol::Tcp {
+                    self.add(member, ServiceEntrance::Loopback { port, target });
+                }
+                return None;
+            }
+            Some(address) if !address.is_unspecified() => {
+                let message = "a published port answers at all addresses of all nodes: remove the address, or write \
+                               127.0.0.1 to keep the port closed";
+                draft.findings.refuse(place, key, message);
+                return None;
+            }
+            _ => {}
+        }
+        if mapping.is_host_mode {
+            draft.findings.note(place, &key, "`mode: host` has no effect: every node answers at the port");
+        }
+        let Some(range) = range else { return Some(None) };
+        let port = range.clone().find(|port| !self.ports.contains_key(&(*port, protocol))).unwrap_or(*range.start());
+        if self.has_gateway && protocol == PortProtocol::Tcp && [HTTP_PORT, HTTPS_PORT].contains(&port) {
+            if member.extension.hosts.is_empty() {
+                let message = "the gateway needs the ports 80 and 443 for the hosts of x-minipod: give this service a \
+                               host too, or another port";
+                draft.findings.refuse(place, key, message);
+            } else {
+                draft.findings.note(
+                    place,
+                    key,
+                    "the gateway has this port, so the service answers there only for its hosts",
+                );
+            }
+            return None;
+        }
+        match self.ports.insert((port, protocol), (member.name, target)) {
+            None => return Some(Some(port)),
+            // Files name a port twice for IPv4 and IPv6.
+            Some(same) if same == (member.name, target) => {}
+            Some((other, _)) => {
+                draft.findings.refuse(place, key, format!("the service {other} has this port already: choose another"))
+            }
+        }
+        None
+    }
+
+    /// Adds the Ingress for the hosts of `member` in the pod of `leader`, and returns the rule that lets the gateway in.
+    pub fn route(&mut self, draft: &mut ProjectDraft, member: &PodMember<'a>, leader: &PodMember) -> Option<Value> {
+        const KEY: &str = "x-minipod.host";
+        let extension = &member.extension;
+        let place = &extension.hosts.first()?.place;
+        let tcp: Vec<u16> =
+            known_ports(member).iter().filter(|port| port.1 == PortProtocol::Tcp).map(|port| port.0).collect();
+        let only = tcp.first().copied().filter(|_| tcp.len() == 1);
+        let Some(port) = extension.port.or(only).or(tcp.contains(&HTTP_PORT).then_some(HTTP_PORT)) else {
+            draft.findings.refuse(place, member.key(KEY), "want `port` beside it, with the container's port for HTTP");
+            return None;
+        };
+        if leader.has_network_mode("none") {
+            draft.findings.refuse(place, member.key(KEY), "the service has no network: remove `network_mode: none`");
+        } else if leader.has_network_mode("host") {
+            let message =
+                format!("an administrator must run `minictl gateway set host-network-backends={}`", draft.namespace);
+            draft.findings.note(place, member.key(KEY), message);
+        }
+        // The Service with the service's own name may list pods that are not ready.
+        let backend = label_of(&[&member.id, "http"]);
+        let spec =
+            json!({"selector": {SERVICE_LABEL: leader.id}, "ports": [service_port(port, port, PortProtocol::Tcp)]});
+        draft.add_own(member, Kind::Service, &backend, (place, KEY), json!({"spec": spec}));
+        let path = extension.path.as_deref().unwrap_or("/");
+        let paths = json!([{"path": path, "pathType": "Prefix", "backend": {"service": {"name": backend, "port": {"number": port}}}}]);
+        let (mut rules, mut with_tls) = (Vec::new(), Vec::new());
+        for Written { value: host, place, .. } in &extension.hosts {
+            if let Some(other) = self.routes.insert((host.clone(), path.to_owned()), member.name) {
+                draft.findings.refuse(
+                    place,
+                    member.key(KEY),
+                    format!("the service {other} has this host already: add a `path`"),
+                );
+            }
+            rules.push(json!({"host": host, "http": {"paths": paths}}));
+            // A host in `tls` gets a redirect to port 443, which a cluster of `minictl up` lacks.
+            if host != "localhost" && !host.ends_with(".localhost") {
+                with_tls.push(host);
+            }
+            self.add(member, ServiceEntrance::Host { host: host.clone(), path: path.to_owned() });
+        }
+        let mut spec = json!({"ingressClassName": CLASS, "rules": rules});
+        if !with_tls.is_empty() {
+            spec["tls"] = json!([{"hosts": with_tls}]);
+        }
+        draft.add_own(member, Kind::Ingress, &member.id, (place, KEY), json!({"spec": spec}));
+        let gateway = json!({
+            "namespaceSelector": {"matchLabels": {"kubernetes.io/metadata.name": NAMESPACE}},
+            "podSelector": {"matchLabels": {POD_LABEL.0: POD_LABEL.1}},
+        });
+        Some(json!({"from": [gateway], "ports": [{"port": port, "protocol": "TCP"}]}))
+    }
+}

@@ -1,0 +1,212 @@
+//! Reads `x-minipod`, the key for all that Docker lacks.
+
+use std::{collections::BTreeMap, num::NonZero, str::FromStr};
+
+use minipod_compose_file::{FilePlace, LooseValue, Written};
+use minipod_proto::{
+    data_kinds::{MAX_KEEP, PlanSpec},
+    names::{dns_subdomain, label_value},
+    problem::near,
+    quantity::Quantity,
+    sleep::{self, Depth},
+};
+
+use crate::findings::ComposeFindings;
+
+/// `x-minipod` of a service.
+#[derive(Default)]
+pub(crate) struct ServiceExtension {
+    pub hosts: Vec<Written<String>>,
+    pub port: Option<u16>,
+    pub path: Option<String>,
+    /// The time without use, and the depth.
+    pub sleep: Option<(Written<String>, Depth)>,
+    pub one_off: Option<bool>,
+    pub rollback: Option<bool>,
+    pub node: Option<Written<String>>,
+}
+
+/// `x-minipod` of a volume.
+#[derive(Default, Clone)]
+pub(crate) struct VolumeExtension {
+    pub size: Option<String>,
+    pub class: Option<String>,
+}
+
+/// `x-minipod` of a project.
+pub(crate) struct ProjectExtension {
+    pub backup: Option<(FilePlace, PlanSpec)>,
+    /// The defaults of all claims.
+    pub volumes: VolumeExtension,
+}
+
+type LooseEntry = Written<LooseValue>;
+
+/// A map with known keys. A wrong value is refused, and then reads as absent.
+struct SectionReader<'a> {
+    key: String,
+    entries: &'a [(String, LooseEntry)],
+    findings: &'a mut ComposeFindings,
+}
+
+impl<'a> SectionReader<'a> {
+    fn open(section: Option<&'a LooseEntry>, key: String, known: &[&str], findings: &'a mut ComposeFindings) -> Self {
+        let entries = match section {
+            Some(Written { value: LooseValue::Map(entries), .. }) => entries.as_slice(),
+            None | Some(Written { value: LooseValue::Null, .. }) => &[],
+            Some(other) => {
+                findings.refuse(&other.place, &key, format!("want a map with keys of {}", known.join(", ")));
+                &[]
+            }
+        };
+        for (name, entry) in entries.iter().filter(|(name, _)| !known.contains(&name.as_str())) {
+            let advice = match near(name, known.iter().copied()) {
+                Some(meant) => format!("did you mean {meant}?"),
+                None => format!("want one of {}", known.join(", ")),
+            };
+            findings.refuse(&entry.place, format!("{key}.{name}"), format!("unknown key, {advice}"));
+        }
+        Self { key, entries, findings }
+    }
+
+    fn entry(&self, name: &str) -> Option<&'a LooseEntry> {
+        let (_, entry) = self.entries.iter().find(|(key, _)| key == name)?;
+        (entry.value != LooseValue::Null).then_some(entry)
+    }
+
+    fn checked(
+        &mut self,
+        name: &str,
+        entry: &LooseEntry,
+        wanted: &str,
+        is_valid: fn(&str) -> bool,
+    ) -> Option<Written<String>> {
+        let key = format!("{}.{name}", self.key);
+        let LooseValue::Text(text) = &entry.value else {
+            self.findings.refuse(&entry.place, key, format!("want {wanted}"));
+            return None;
+        };
+        let text = Written { value: text.clone(), place: entry.place.clone(), from_variable: entry.from_variable };
+        if !is_valid(&text.value) {
+            self.findings.want(&text, key, wanted);
+            return None;
+        }
+        Some(text)
+    }
+
+    fn text(&mut self, name: &str, wanted: &str, is_valid: fn(&str) -> bool) -> Option<Written<String>> {
+        self.checked(name, self.entry(name)?, wanted, is_valid)
+    }
+
+    fn parsed<T: FromStr>(&mut self, name: &str, wanted: &str) -> Option<T> {
+        self.text(name, wanted, |text| text.parse::<T>().is_ok())?.value.parse().ok()
+    }
+
+    fn count(&mut self, name: &str) -> Option<u32> {
+        let is_valid = |text: &str| text.parse().is_ok_and(|count: u32| (1..=MAX_KEEP).contains(&count));
+        self.text(name, &format!("a number from 1 to {MAX_KEEP}"), is_valid)?.value.parse().ok()
+    }
+
+    /// Refuses each of `names` that stands without the key `needed`.
+    fn only_beside(&mut self, needed: &str, names: &[&str]) {
+        for name in names {
+            if let (Some(entry), None) = (self.entry(name), self.entry(needed)) {
+                self.findings.refuse(
+                    &entry.place,
+                    format!("{}.{name}", self.key),
+                    format!("want `{needed}` beside it"),
+                );
+            }
+        }
+    }
+}
+
+fn is_subdomain(text: &str) -> bool {
+    dns_subdomain(text).is_ok()
+}
+
+fn is_sleep_time(text: &str) -> bool {
+    sleep::Settings::read(&BTreeMap::from([(sleep::AFTER.to_owned(), text.to_owned())])).is_ok()
+}
+
+fn is_plain_path(text: &str) -> bool {
+    text.bytes().all(|byte| byte.is_ascii_graphic() && !b"?#*".contains(&byte))
+        && minipod_routing::path::normalise(text).is_ok_and(|normal| normal == text)
+}
+
+/// The server checks the fields of a schedule.
+fn is_schedule(text: &str) -> bool {
+    text.starts_with('@') || text.split_whitespace().count() == 5
+}
+
+impl ServiceExtension {
+    pub fn read(section: Option<&LooseEntry>, key: String, findings: &mut ComposeFindings) -> Self {
+        let known = ["host", "port", "path", "sleep", "sleep_depth", "one_off", "rollback", "node"];
+        let mut reader = SectionReader::open(section, key, &known, findings);
+        reader.only_beside("host", &["port", "path"]);
+        reader.only_beside("sleep", &["sleep_depth"]);
+        let hosts = match reader.entry("host") {
+            Some(Written { value: LooseValue::List(hosts), .. }) => hosts.iter().collect(),
+            single => Vec::from_iter(single),
+        };
+        let wanted_host = "a host name in lower case, such as shop.example.org";
+        let is_host = |text: &str| is_subdomain(text.strip_prefix("*.").unwrap_or(text));
+        let depth = reader.text("sleep_depth", "Freeze or Stop", |text| matches!(text, "Freeze" | "Stop"));
+        let depth = if depth.is_some_and(|depth| depth.value == "Stop") { Depth::Stop } else { Depth::Freeze };
+        Self {
+            hosts: hosts.into_iter().filter_map(|host| reader.checked("host", host, wanted_host, is_host)).collect(),
+            port: reader.parsed("port", "the container's port, from 1 to 65535").map(NonZero::<u16>::get),
+            path: reader.text("path", "a path such as /api", is_plain_path).map(|path| path.value),
+            sleep: reader.text("sleep", "a time from 1s to 7d, such as 10m", is_sleep_time).map(|after| (after, depth)),
+            one_off: reader.parsed("one_off", "true or false"),
+            rollback: reader.parsed("rollback", "true or false"),
+            node: reader.text("node", "the name of a node", |text| !text.is_empty() && label_value(text).is_ok()),
+        }
+    }
+}
+
+impl VolumeExtension {
+    pub fn read(section: Option<&LooseEntry>, key: String, findings: &mut ComposeFindings) -> Self {
+        let mut reader = SectionReader::open(section, key, &["size", "class"], findings);
+        // Compose writes 500m for megabytes, and a quantity means thousandths by it.
+        let is_size = |text: &str| text.parse::<Quantity>().is_ok_and(|size| size.value_ceil() >= 1_000_000);
+        Self {
+            size: reader.text("size", "a size such as 500Mi or 20Gi", is_size).map(|size| size.value),
+            class: reader.text("class", "the name of a StorageClass", is_subdomain).map(|class| class.value),
+        }
+    }
+}
+
+impl ProjectExtension {
+    pub fn read(section: Option<&LooseEntry>, findings: &mut ComposeFindings) -> Self {
+        let reader = SectionReader::open(section, "x-minipod".to_owned(), &["backup", "volumes"], findings);
+        let (backup, volumes) = (reader.entry("backup").cloned(), reader.entry("volumes").cloned());
+        Self {
+            backup: backup.map(|backup| (backup.place.clone(), backup_plan(&backup, findings))),
+            volumes: VolumeExtension::read(volumes.as_ref(), "x-minipod.volumes".to_owned(), findings),
+        }
+    }
+}
+
+fn backup_plan(section: &LooseEntry, findings: &mut ComposeFindings) -> PlanSpec {
+    const KEY: &str = "x-minipod.backup";
+    let known = ["destination", "schedule", "time_zone", "keep", "keep_daily", "keep_weekly", "keep_monthly"];
+    let mut reader = SectionReader::open(Some(section), KEY.to_owned(), &known, findings);
+    if reader.entry("destination").is_none() || reader.entry("schedule").is_none() {
+        let wanted = "want a destination and a schedule, as in {destination: nas, schedule: \"0 3 * * *\"}";
+        reader.findings.refuse(&section.place, KEY, wanted);
+    }
+    let destination = reader.text("destination", "the name of a backup destination", is_subdomain);
+    let schedule = reader.text("schedule", "the five fields of cron, such as \"0 3 * * *\"", is_schedule);
+    let zone = reader.text("time_zone", "a time zone such as Europe/Berlin", |text| !text.is_empty());
+    PlanSpec {
+        destination: destination.unwrap_or_default().value,
+        schedule: schedule.unwrap_or_default().value,
+        time_zone: zone.map(|zone| zone.value),
+        keep: reader.count("keep"),
+        keep_daily: reader.count("keep_daily"),
+        keep_weekly: reader.count("keep_weekly"),
+        keep_monthly: reader.count("keep_monthly"),
+        ..PlanSpec::default()
+    }
+}

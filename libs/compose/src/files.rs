@@ -1,0 +1,255 @@
+//! Turns local files, `configs` and `secrets` into ConfigMaps and Secrets.
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    io,
+    path::Path,
+};
+
+use minipod_compose_file::{ComposeContent, ComposeProblem, ContentMount, ContentSource, ServiceMount, Written};
+use minipod_proto::{
+    Kind, base64,
+    names::config_key,
+    v1::{ConfigMapVolumeSource, Container, KeyToPath, SecretVolumeSource, Volume, VolumeMount},
+};
+use serde_json::{Value, json};
+use sha2::Digest;
+
+use crate::{
+    draft::{PodDraft, PodMember, ProjectDraft},
+    local::{LocalEntry, LocalFiles},
+    names::{label_of, mount_name, object_name, short_hash},
+    object_set::DraftObject,
+    other_keys,
+};
+
+/// The most bytes in one ConfigMap or Secret. The API server allows a little more, which the keys need.
+const MAX_CONTENT_BYTES: u64 = 1_000_000;
+/// The most entries of a directory that becomes a ConfigMap. Each file takes a line of the pod's template.
+const MAX_ENTRIES: usize = 200;
+/// The key in the object of a config or a secret.
+const CONTENT_KEY: &str = "content";
+
+/// A file for a ConfigMap or a Secret.
+pub(crate) struct SmallFile {
+    /// Its path below the volume.
+    path: String,
+    bytes: Vec<u8>,
+    mode: u32,
+}
+
+impl SmallFile {
+    /// # Errors
+    /// A message for the user.
+    pub fn read(files: &dyn LocalFiles, path: &Path) -> Result<Self, String> {
+        let unreadable = |error: io::Error| format!("cannot read its file: {}", error.kind());
+        match files.describe(path).map_err(unreadable)? {
+            LocalEntry::File { size_bytes, mode } if size_bytes <= MAX_CONTENT_BYTES => {
+                let name = path.file_name().unwrap_or_default().to_string_lossy().into_owned();
+                Ok(Self { path: name, bytes: files.read(path).map_err(unreadable)?, mode })
+            }
+            LocalEntry::File { size_bytes, .. } => Err(format!(
+                "its file has {size_bytes} bytes, want at most {MAX_CONTENT_BYTES}: mount its directory, or put it into the image"
+            )),
+            LocalEntry::Directory | LocalEntry::Special => Err("want a regular file".to_owned()),
+        }
+    }
+
+    /// All files below a directory. `None` if they do not fit into one object.
+    pub fn read_tree(files: &dyn LocalFiles, top: &Path) -> io::Result<Option<Vec<Self>>> {
+        let (mut found, mut pending) = (Vec::new(), files.list(top)?);
+        let (mut entries, mut total_bytes) = (pending.len(), 0_u64);
+        while let Some(path) = pending.pop() {
+            let relative = path.strip_prefix(top).ok().and_then(Path::to_str).filter(|path| !path.starts_with(".."));
+            let Some(relative) = relative.filter(|_| entries <= MAX_ENTRIES) else { return Ok(None) };
+            match files.describe(&path) {
+                Ok(LocalEntry::File { size_bytes, mode }) => {
+                    total_bytes = total_bytes.saturating_add(size_bytes);
+                    if total_bytes > MAX_CONTENT_BYTES {
+                        return Ok(None);
+                    }
+                    found.push(Self { path: relative.to_owned(), bytes: files.read(&path)?, mode });
+                }
+                Ok(LocalEntry::Directory) => {
+                    let below = files.list(&path)?;
+                    entries += below.len();
+                    pending.extend(below);
+                }
+                Err(error) if error.kind() == io::ErrorKind::PermissionDenied => return Err(error),
+                // Only an upload keeps a link that leads nowhere.
+                Ok(LocalEntry::Special) | Err(_) => return Ok(None),
+            }
+        }
+        found.sort_by(|one, other| one.path.cmp(&other.path));
+        Ok(Some(found))
+    }
+
+    /// Every viewer of a namespace may read its ConfigMaps.
+    fn looks_secret(&self) -> bool {
+        self.mode & 0o004 == 0
+            || self.path.ends_with(".env")
+            || String::from_utf8_lossy(&self.bytes).contains("PRIVATE KEY")
+    }
+
+    fn key(&self) -> String {
+        if config_key(&self.path).is_ok() { self.path.clone() } else { short_hash(&self.path, 16) }
+    }
+}
+
+fn kind_for(is_secret: bool) -> Kind {
+    if is_secret { Kind::Secret } else { Kind::ConfigMap }
+}
+
+/// The fields of a ConfigMap or a Secret with these files.
+fn fields_of(kind: Kind, files: &[SmallFile]) -> Value {
+    let mut fields: BTreeMap<&str, BTreeMap<String, String>> = BTreeMap::new();
+    for file in files {
+        let (field, value) = match (kind, std::str::from_utf8(&file.bytes)) {
+            (Kind::Secret, _) => ("data", base64::encode(&file.bytes)),
+            (_, Ok(text)) if !text.contains('\0') => ("data", text.to_owned()),
+            _ => ("binaryData", base64::encode(&file.bytes)),
+        };
+        fields.entry(field).or_default().insert(file.key(), value);
+    }
+    json!(fields)
+}
+
+fn volume_of(kind: Kind, name: String, object: &str, items: Vec<KeyToPath>) -> Volume {
+    let mut volume = Volume { name, ..Volume::default() };
+    match kind {
+        Kind::Secret => {
+            volume.secret = Some(SecretVolumeSource { secret_name: object.to_owned(), items, ..Default::default() })
+        }
+        _ => volume.config_map = Some(ConfigMapVolumeSource { name: object.to_owned(), items, ..Default::default() }),
+    }
+    volume
+}
+
+fn read_only_mount(target: &str, sub_path: String) -> VolumeMount {
+    VolumeMount { mount_path: target.to_owned(), sub_path, read_only: true, ..VolumeMount::default() }
+}
+
+/// The content of a relative mount that the container only reads.
+pub(crate) enum SmallContent {
+    File(SmallFile),
+    Directory(Vec<SmallFile>),
+}
+
+pub(crate) fn mount_local(
+    draft: &mut ProjectDraft,
+    member: &PodMember,
+    (mount, content): (&Written<ServiceMount>, SmallContent),
+    (container, pod): (&mut Container, &mut PodDraft),
+) {
+    let (sub_path, files) = match content {
+        SmallContent::File(file) => (file.path.clone(), vec![file]),
+        SmallContent::Directory(files) => (String::new(), files),
+    };
+    let kind = kind_for(files.iter().any(SmallFile::looks_secret));
+    let name = mount_name(&member.id, &mount.value.target);
+    // The files belong to root, and not to their local owner. So every user of the container must be able to read them.
+    let items = files.iter().map(|file| KeyToPath {
+        key: file.key(),
+        path: file.path.clone(),
+        mode: (file.mode & 0o100 != 0).then_some(0o755),
+    });
+    pod.mount(
+        container,
+        volume_of(kind, name.clone(), &name, items.collect()),
+        read_only_mount(&mount.value.target, sub_path),
+    );
+    let fields = fields_of(kind, &files);
+    pod.contents.update(fields.to_string());
+    draft.add_own(member, kind, &name, (&mount.place, "volumes"), fields);
+}
+
+/// The object of an entry of the project's `configs` or `secrets`.
+pub(crate) struct ContentObject {
+    kind: Kind,
+    name: String,
+    hash: String,
+}
+
+/// Makes the objects of the project's `configs` and `secrets`, by their keys such as `secrets.token`.
+pub(crate) fn content_objects(draft: &mut ProjectDraft) -> BTreeMap<String, ContentObject> {
+    let project = draft.project;
+    // A secret that only a build uses must not go to the cluster.
+    let mut mounted = BTreeSet::new();
+    for service in project.services.values() {
+        mounted.extend(service.configs.iter().map(|mount| ("configs", &mount.value.source)));
+        mounted.extend(service.secrets.iter().map(|mount| ("secrets", &mount.value.source)));
+    }
+    let mut objects = BTreeMap::new();
+    for (section, entries) in [("configs", &project.configs), ("secrets", &project.secrets)] {
+        for (name, content) in entries.iter().filter(|(name, _)| mounted.contains(&(section, *name))) {
+            objects.extend(
+                content_object(draft, section, name, content).map(|object| (format!("{section}.{name}"), object)),
+            );
+        }
+    }
+    objects
+}
+
+fn content_object(
+    draft: &mut ProjectDraft,
+    section: &str,
+    name: &str,
+    content: &ComposeContent,
+) -> Option<ContentObject> {
+    let key = format!("{section}.{name}");
+    for untyped in &content.untyped {
+        other_keys::judge(other_keys::OF_OTHERS, &format!("{key}."), untyped, &mut draft.findings);
+    }
+    let is_secret = section == "secrets" || content.source.from_variable;
+    let file = match &content.source.value {
+        ContentSource::External => {
+            let kind = kind_for(section == "secrets");
+            let name = object_name(content.name.as_ref().map_or(name, |name| &name.value));
+            let lower = kind.name().to_ascii_lowercase();
+            let advice = format!(
+                "is external: want the {kind} {name} with the key `{CONTENT_KEY}`. See `minictl create {lower} --help`"
+            );
+            draft.objects.add_external(kind, &name, ComposeProblem::new(&content.place, key, advice), &[]);
+            return Some(ContentObject { kind, name, hash: String::new() });
+        }
+        ContentSource::Text(text) => SmallFile { path: String::new(), bytes: text.clone().into_bytes(), mode: 0o444 },
+        ContentSource::File(path) => SmallFile::read(draft.files, path)
+            .map_err(|message| draft.findings.refuse(&content.source.place, &key, message))
+            .ok()?,
+    };
+    if let Some(own_name) = &content.name {
+        draft.findings.without_effect(&own_name.place, format!("{key}.name"), "the object is named after the key");
+    }
+    let kind = kind_for(is_secret || file.looks_secret());
+    let fields = fields_of(kind, &[SmallFile { path: CONTENT_KEY.to_owned(), ..file }]);
+    let (name, hash) = (label_of(&[section.trim_end_matches('s'), name]), short_hash(&fields.to_string(), 64));
+    draft.add(DraftObject { kind, name: name.clone(), key, place: content.place.clone(), owner: None, fields }, &[]);
+    Some(ContentObject { kind, name, hash })
+}
+
+/// Mounts the `configs` and `secrets` of a service.
+pub(crate) fn mount_contents(
+    draft: &mut ProjectDraft,
+    member: &PodMember,
+    objects: &BTreeMap<String, ContentObject>,
+    (container, pod): (&mut Container, &mut PodDraft),
+) {
+    for (section, mounts) in [("configs", &member.service.configs), ("secrets", &member.service.secrets)] {
+        for Written { value: ContentMount { source, target, uid, gid, mode }, place, .. } in mounts {
+            let Some(object) = objects.get(&format!("{section}.{source}")) else { continue };
+            let mut mode = mode.unwrap_or(0o444) & 0o777;
+            if [uid, gid].into_iter().flatten().any(|id| *id != 0) {
+                let message =
+                    "uid and gid have no effect: the file belongs to root, and every user of the container may read it";
+                draft.findings.note(place, member.key(section), message);
+                mode |= 0o044;
+            }
+            let item =
+                KeyToPath { key: CONTENT_KEY.to_owned(), path: CONTENT_KEY.to_owned(), mode: i32::try_from(mode).ok() };
+            let volume = volume_of(object.kind, mount_name(&member.id, target), &object.name, vec![item]);
+            pod.mount(container, volume, read_only_mount(target, CONTENT_KEY.to_owned()));
+            pod.contents.update(&object.hash);
+            draft.objects.add_users(object.kind, &object.name, &[member.name]);
+        }
+    }
+}

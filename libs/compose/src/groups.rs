@@ -1,0 +1,169 @@
+//! Decides which services share a pod, which run only once, and in which order they start.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use minipod_compose_file::{ComposeProject, DependencyCondition, RestartRule, ServiceDependency, Written};
+use minipod_proto::names::dns_label;
+
+use crate::{draft::PodMember, extension::ServiceExtension, findings::ComposeFindings, names::object_name};
+
+/// The most services of a project. Published files have up to 30.
+const MAX_SERVICES: usize = 1_000;
+
+/// The services of one workload.
+pub(crate) struct ServiceGroup<'a> {
+    /// The first owns the network, and gives the workload its name. The others have `network_mode: service:NAME`.
+    pub members: Vec<PodMember<'a>>,
+    pub is_one_off: bool,
+}
+
+impl<'a> ServiceGroup<'a> {
+    pub fn leader(&self) -> &PodMember<'a> {
+        &self.members[0]
+    }
+
+    pub fn names(&self) -> Vec<&'a str> {
+        self.members.iter().map(|member| member.name).collect()
+    }
+
+    /// The entries of `depends_on` that name services of other groups.
+    pub fn dependencies(&self) -> Vec<(&PodMember<'a>, &'a str, &'a Written<ServiceDependency>)> {
+        let names = self.names();
+        let mut all = Vec::new();
+        for member in &self.members {
+            let others = member.service.depends_on.iter().filter(|(name, _)| !names.contains(&name.as_str()));
+            all.extend(others.map(|(name, dependency)| (member, name.as_str(), dependency)));
+        }
+        all
+    }
+}
+
+/// The groups, each after those that it depends on.
+pub(crate) fn in_order<'a>(project: &'a ComposeProject, findings: &mut ComposeFindings) -> Vec<ServiceGroup<'a>> {
+    if let Some(service) = project.services.values().nth(MAX_SERVICES) {
+        findings.refuse(&service.place, "services", format!("want at most {MAX_SERVICES} services: split the project"));
+        return Vec::new();
+    }
+    let mut by_leader: BTreeMap<&str, Vec<PodMember>> = BTreeMap::new();
+    for (name, service) in &project.services {
+        let key = format!("services.{name}");
+        let extension = ServiceExtension::read(service.minipod.as_ref(), format!("{key}.x-minipod"), findings);
+        let member = PodMember { name, id: object_name(name), service, extension };
+        if name.contains('.') || dns_label(&member.id).is_err() {
+            let wanted = "no other service could call this name: want at most 63 letters, digits, '-' and '_', \
+                          beginning and ending with a letter or digit";
+            findings.refuse(&service.place, key, wanted);
+        }
+        let leader = network_owner(project, name);
+        let members = by_leader.entry(leader).or_default();
+        members.insert(if leader == name { 0 } else { members.len() }, member);
+    }
+    let mut awaited = AwaitedNames::default();
+    for (name, dependency) in project.services.values().flat_map(|service| &service.depends_on) {
+        match dependency.value.condition {
+            DependencyCondition::CompletedSuccessfully => _ = awaited.to_complete.insert(name),
+            DependencyCondition::Healthy => _ = awaited.to_be_healthy.insert(name),
+            DependencyCondition::Started => {}
+        }
+    }
+    let groups = by_leader.into_values().map(|members| {
+        check_members(&members, &awaited, findings);
+        ServiceGroup { is_one_off: members.len() == 1 && is_one_off(&members[0], &awaited), members }
+    });
+    sorted(groups.collect(), findings)
+}
+
+#[derive(Default)]
+struct AwaitedNames<'a> {
+    to_complete: BTreeSet<&'a str>,
+    to_be_healthy: BTreeSet<&'a str>,
+}
+
+/// Follows `network_mode: service:NAME`. That key implies a dependency, so it forms no circle.
+fn network_owner<'a>(project: &'a ComposeProject, name: &'a str) -> &'a str {
+    let next = |name: &&'a str| {
+        let other = project.services.get(*name)?.network_mode.as_ref()?.value.strip_prefix("service:")?;
+        project.services.contains_key(other).then_some(other)
+    };
+    std::iter::successors(Some(name), next).take(MAX_SERVICES).last().unwrap_or(name)
+}
+
+/// Most files leave `restart` out for servers too, so Docker's default `no` says nothing.
+fn is_one_off(member: &PodMember, awaited: &AwaitedNames) -> bool {
+    let service = member.service;
+    let serves = !service.ports.is_empty()
+        || !service.expose.is_empty()
+        || !member.extension.hosts.is_empty()
+        || service.healthcheck.is_some()
+        || awaited.to_be_healthy.contains(member.name);
+    member.extension.one_off.unwrap_or_else(|| {
+        awaited.to_complete.contains(member.name)
+            || service.deploy.mode.as_ref().is_some_and(|mode| mode.value == "replicated-job")
+            || (!serves && service.restart.as_ref().is_some_and(|restart| restart.value == RestartRule::No))
+    })
+}
+
+fn check_members(members: &[PodMember], awaited: &AwaitedNames, findings: &mut ComposeFindings) {
+    for (position, member) in members.iter().enumerate() {
+        let (service, extension) = (member.service, &member.extension);
+        let must_end = awaited.to_complete.contains(member.name);
+        if must_end && extension.one_off == Some(false) {
+            let message = "is false, but another service waits for the end of this one: remove one of the two";
+            findings.refuse(&service.place, member.key("x-minipod.one_off"), message);
+        }
+        if members.len() > 1 && (must_end || extension.one_off == Some(true)) {
+            let message = "a one-off service cannot share a network by network_mode: use `networks`";
+            findings.refuse(&service.place, member.key(""), message);
+        }
+        let has_keys_of_pod = extension.sleep.is_some()
+            || extension.rollback.is_some()
+            || extension.node.is_some()
+            || service.replicas.as_ref().is_some_and(|replicas| replicas.value != 1)
+            || service.hostname.is_some()
+            || service.domainname.is_some()
+            || !service.ports.is_empty();
+        if position > 0 && has_keys_of_pod {
+            let message = format!(
+                "shares the pod of {}: give ports, hostname, domainname, scale, sleep, rollback and node to that service",
+                members[0].name
+            );
+            findings.refuse(&service.place, member.key(""), message);
+        }
+    }
+}
+
+fn sorted<'a>(groups: Vec<ServiceGroup<'a>>, findings: &mut ComposeFindings) -> Vec<ServiceGroup<'a>> {
+    let mut position_of = BTreeMap::new();
+    for (position, group) in groups.iter().enumerate() {
+        position_of.extend(group.names().into_iter().map(|name| (name, position)));
+    }
+    let mut waiting_counts = vec![0_usize; groups.len()];
+    let mut dependents = vec![Vec::new(); groups.len()];
+    for (position, group) in groups.iter().enumerate() {
+        for other in group.dependencies().iter().filter_map(|(_, name, _)| position_of.get(name)) {
+            waiting_counts[position] += 1;
+            dependents[*other].push(position);
+        }
+    }
+    let mut free: BTreeSet<usize> = (0..groups.len()).filter(|position| waiting_counts[*position] == 0).collect();
+    let mut left: Vec<_> = groups.into_iter().map(Some).collect();
+    let mut ordered = Vec::new();
+    while let Some(position) = free.pop_first() {
+        ordered.extend(left[position].take());
+        for dependent in &dependents[position] {
+            waiting_counts[*dependent] -= 1;
+            if waiting_counts[*dependent] == 0 {
+                free.insert(*dependent);
+            }
+        }
+    }
+    // The file has no circle, so only services that share a pod can close one.
+    for group in left.iter().flatten().filter(|group| group.members.len() > 1) {
+        let message = format!(
+            "{} share a pod and start together, so their dependencies form a circle: remove one from depends_on",
+            group.names().join(" and ")
+        );
+        findings.refuse(&group.leader().service.place, group.leader().key(""), message);
+    }
+    ordered
+}

@@ -1,0 +1,163 @@
+//! Translates networks into labels and NetworkPolicies, and the keys that change how a pod finds names.
+
+use std::net::IpAddr;
+
+use minipod_compose_file::{ComposeNetwork, LooseValue, UntypedKey};
+use minipod_proto::{
+    Kind,
+    v1::{HostAlias, PodDnsConfigOption},
+};
+use serde_json::{Value, json};
+
+use crate::{
+    draft::{PodDraft, PodMember, ProjectDraft},
+    findings::ComposeFindings,
+    groups::ServiceGroup,
+    names::label_of,
+    object_set::DraftObject,
+    other_keys,
+    plan::SERVICE_LABEL,
+};
+
+/// The options of a network that do not change who reaches whom.
+const HARMLESS_OPTIONS: [&str; 2] = ["com.docker.network.driver.mtu", "com.docker.network.bridge.name"];
+
+/// The label of a network's pods, and the peer of a NetworkPolicy that selects them.
+fn membership(name: &str, network: &ComposeNetwork) -> (String, Value) {
+    let label = match network.external {
+        true => format!(
+            "external.compose.minipod.dev/{}",
+            label_of(&[network.name.as_ref().map_or(name, |name| &name.value)])
+        ),
+        false => format!("network.compose.minipod.dev/{}", label_of(&[name])),
+    };
+    let mut peer = json!({"podSelector": {"matchLabels": {&label: "true"}}});
+    if network.external {
+        peer["namespaceSelector"] = json!({});
+    }
+    (label, peer)
+}
+
+fn is_harmless_option(untyped: &UntypedKey) -> bool {
+    let LooseValue::Map(options) = &untyped.value.value else { return false };
+    untyped.key == "driver_opts" && options.iter().all(|(name, _)| HARMLESS_OPTIONS.contains(&name.as_str()))
+}
+
+/// Judges the keys of the project's `networks`.
+pub(crate) fn check_all(draft: &mut ProjectDraft) {
+    let findings = &mut draft.findings;
+    for (name, network) in &draft.project.networks {
+        let key = format!("networks.{name}");
+        for untyped in &network.untyped {
+            if is_harmless_option(untyped) {
+                findings.without_effect(
+                    &untyped.value.place,
+                    format!("{key}.driver_opts"),
+                    "all pods have one network",
+                );
+            } else {
+                other_keys::judge(other_keys::OF_OTHERS, &format!("{key}."), untyped, findings);
+            }
+        }
+        if let Some(driver) = network.driver.as_ref().filter(|driver| !matches!(&*driver.value, "bridge" | "overlay")) {
+            findings.want(
+                driver,
+                format!("{key}.driver"),
+                "bridge or overlay. For the node's network, use `network_mode: host`",
+            );
+        }
+        if network.external {
+            let message = "the pods of every namespace can join this network. Other projects call SERVICE.PROJECT";
+            findings.note(&network.place, key, message);
+        } else if let Some(own_name) = &network.name {
+            let reason = "to share a network, write `external: true` in all projects";
+            findings.without_effect(&own_name.place, format!("{key}.name"), reason);
+        }
+    }
+}
+
+/// Whether a service has no way to the outside. Docker publishes no ports of such a service.
+pub(crate) fn is_closed(draft: &ProjectDraft, member: &PodMember) -> bool {
+    let networks = &member.service.networks;
+    let is_internal = |name: &String| draft.project.networks.get(name).is_some_and(|network| network.internal);
+    member.has_network_mode("none") || (!networks.is_empty() && networks.keys().all(is_internal))
+}
+
+/// Puts a pod into its networks. `open_rules` are the ingress rules for its published ports and its hosts.
+pub(crate) fn join(draft: &mut ProjectDraft, group: &ServiceGroup, open_rules: Vec<Value>, pod: &mut PodDraft) {
+    let leader = group.leader();
+    if let Some(mode) = &leader.service.network_mode {
+        match mode.value.as_str() {
+            "host" => {
+                (pod.spec.host_network, pod.is_exclusive) = (true, true);
+                pod.spec.dns_policy = "ClusterFirstWithHostNet".to_owned();
+                return;
+            }
+            // On Docker's own bridge, a container is apart from the networks of the project.
+            "none" | "bridge" | "default" => {}
+            _ => draft.findings.want(mode, leader.key("network_mode"), "host, none, bridge or service:NAME"),
+        }
+    }
+    let mut peers = Vec::new();
+    for name in leader.service.networks.keys() {
+        let network = draft.project.networks.get(name).cloned().unwrap_or_default();
+        let (label, peer) = membership(name, &network);
+        let spec =
+            json!({"podSelector": peer["podSelector"], "policyTypes": ["Ingress"], "ingress": [{"from": [peer]}]});
+        let (key, place) = (format!("networks.{name}"), network.place);
+        let name = label_of(&["network", name]);
+        let policy =
+            DraftObject { kind: Kind::NetworkPolicy, name, key, place, owner: None, fields: json!({"spec": spec}) };
+        draft.add(policy, &group.names());
+        pod.labels.insert(label, "true".to_owned());
+        peers.push(peer);
+    }
+    let is_closed = is_closed(draft, leader);
+    if open_rules.is_empty() && !is_closed && !peers.is_empty() {
+        return;
+    }
+    let mut spec = json!({"podSelector": {"matchLabels": {SERVICE_LABEL: leader.id}}, "policyTypes": ["Ingress"]});
+    if !open_rules.is_empty() {
+        spec["ingress"] = open_rules.into();
+    }
+    if is_closed {
+        spec["policyTypes"] = json!(["Ingress", "Egress"]);
+        // A rule without peers would allow everything.
+        if !peers.is_empty() {
+            spec["egress"] = json!([{"to": peers}]);
+        }
+    }
+    let name = label_of(&["service", &leader.id]);
+    draft.add_own(leader, Kind::NetworkPolicy, &name, (&leader.service.place, ""), json!({"spec": spec}));
+}
+
+/// Translates `extra_hosts` and the keys `dns*`. `has_peers` says whether the service can call others by their names.
+pub(crate) fn resolver(member: &PodMember, has_peers: bool, pod: &mut PodDraft, findings: &mut ComposeFindings) {
+    let service = member.service;
+    for entry in &service.extra_hosts {
+        if entry.value.address.parse::<IpAddr>().is_ok() {
+            let hostnames = vec![entry.value.host.to_ascii_lowercase()];
+            pod.spec.host_aliases.push(HostAlias { ip: entry.value.address.clone(), hostnames });
+        } else {
+            let message = "want an IP address. Instead of host-gateway, write the address of the machine that you mean";
+            findings.refuse(&entry.place, member.key("extra_hosts"), message);
+        }
+    }
+    for server in &service.dns {
+        if has_peers {
+            let message = "with other nameservers, the service would not find the other services: remove it, and \
+                           give the nameservers to the agent's --resolv-conf";
+            findings.refuse(&server.place, member.key("dns"), message);
+        }
+        pod.spec.dns_policy = "None".to_owned();
+        pod.spec.dns_config.get_or_insert_default().nameservers.push(server.value.clone());
+    }
+    for domain in service.dns_search.iter().filter(|domain| domain.value != ".") {
+        pod.spec.dns_config.get_or_insert_default().searches.push(domain.value.to_ascii_lowercase());
+    }
+    for option in &service.dns_opt {
+        let mut parts = option.value.splitn(2, ':').map(str::to_owned);
+        let option = PodDnsConfigOption { name: parts.next().unwrap_or_default(), value: parts.next() };
+        pod.spec.dns_config.get_or_insert_default().options.push(option);
+    }
+}

@@ -1,0 +1,135 @@
+//! The verdicts on the keys that a pod has no field for.
+
+use minipod_compose_file::{FilePlace, LooseValue, UntypedKey};
+
+use self::KeyVerdict::{Refused, WithoutEffect};
+use crate::{
+    draft::{PodDraft, PodMember},
+    findings::ComposeFindings,
+};
+
+#[derive(Clone, Copy)]
+pub(crate) enum KeyVerdict {
+    /// With the reason.
+    WithoutEffect(&'static str),
+    /// With the advice. A key is refused if the service would not work without it, or would be less isolated.
+    Refused(&'static str),
+}
+
+/// The untyped keys of a service, separated by spaces.
+pub(crate) const OF_SERVICES: &[(&str, KeyVerdict)] = &[
+    ("attach", WithoutEffect("`minictl logs` shows the output")),
+    ("blkio_config storage_opt", WithoutEffect("nodes do not limit a container's disk in this way")),
+    (
+        "build.entitlements build.isolation build.privileged build.provenance build.sbom build.ulimits",
+        WithoutEffect("the build does not get this option. If it needs it, build the image yourself"),
+    ),
+    ("cgroup cgroup_parent", WithoutEffect("each container has a cgroup and a cgroup namespace of its own")),
+    ("cpu_count cpu_percent cpu_period cpu_quota cpuset", Refused("limit the CPU with `cpus`")),
+    ("cpu_rt_period cpu_rt_runtime", Refused("pods get no real-time scheduling, so remove it")),
+    ("cpu_shares", WithoutEffect("use deploy.resources.reservations.cpus")),
+    ("credential_spec isolation", WithoutEffect("it is for Windows")),
+    ("deploy.endpoint_mode", WithoutEffect("a service's name leads to its pods")),
+    ("deploy.labels volumes.volume.labels", WithoutEffect(LABELS)),
+    (
+        "deploy.placement.max_replicas_per_node deploy.placement.preferences",
+        WithoutEffect("the scheduler spreads the replicas over the nodes"),
+    ),
+    ("deploy.resources.reservations.devices.options gpus.options", WithoutEffect("the device plugin has the options")),
+    ("deploy.resources.reservations.generic_resources", Refused("request GPUs with `gpus`")),
+    ("deploy.restart_policy.delay deploy.restart_policy.window", WithoutEffect("the pause grows with each restart")),
+    (
+        "deploy.rollback_config deploy.update_config.delay deploy.update_config.max_failure_ratio",
+        WithoutEffect(GUARDED),
+    ),
+    ("develop", WithoutEffect("run `minictl compose up` after a change")),
+    ("device_cgroup_rules", Refused("use `devices` with `privileged: true`, or a device plugin")),
+    ("external_links", Refused("give both projects an external network, and call SERVICE.PROJECT")),
+    ("logging", WithoutEffect("the node keeps and rotates the output, for `minictl logs`")),
+    ("mac_address networks.mac_address", WithoutEffect("the node chooses the address")),
+    ("mem_swappiness memswap_limit", WithoutEffect("the node decides about swap")),
+    ("models provider", Refused("it needs a plugin of Docker. Run the program as a service with an image")),
+    (
+        "networks.driver_opts networks.gw_priority networks.interface_name networks.priority",
+        WithoutEffect("a pod has one interface for all networks"),
+    ),
+    (
+        "networks.ipv4_address networks.ipv6_address networks.link_local_ips",
+        Refused("a pod's address changes, so remove it and call the service by its name"),
+    ),
+    ("oom_kill_disable oom_score_adj", WithoutEffect("use `mem_reservation` to protect a service")),
+    (
+        "post_start.environment post_start.privileged pre_stop.environment pre_stop.privileged",
+        Refused("a hook has the container's variables and rights, so remove it, or use a one-off service"),
+    ),
+    ("pull_refresh_after", WithoutEffect("use `pull_policy: always`, or change the tag")),
+    ("runtime", Refused("nodes have only the runtimes runc and nvidia, so remove it")),
+    ("use_api_socket", Refused(NO_DOCKER)),
+    ("userns_mode", Refused("a service has the node's users, so remove it or write `host`")),
+    ("uts", WithoutEffect("a pod has the node's host name only with `network_mode: host`")),
+    (
+        "volumes.bind.propagation volumes.bind.recursive",
+        WithoutEffect("a mount has the mounts below it, but no later ones"),
+    ),
+    ("volumes.bind.selinux", WithoutEffect("nodes set no SELinux labels")),
+    ("volumes.consistency", WithoutEffect("it is for Docker Desktop")),
+];
+
+/// The untyped keys of the project, and of its networks, configs and secrets.
+pub(crate) const OF_OTHERS: &[(&str, KeyVerdict)] = &[
+    ("attachable", WithoutEffect("a pod joins a network by a label")),
+    ("enable_ipv4 enable_ipv6 ipam", WithoutEffect("pods get IPv4 addresses from the cluster's range")),
+    ("labels", WithoutEffect(LABELS)),
+    ("driver driver_opts template_driver", Refused("there are no drivers here, so remove it")),
+    ("models", Refused("it needs a plugin of Docker. Run the model as a service with an image")),
+];
+
+pub(crate) const LABELS: &str = "the tools that read Docker's labels do not see pods";
+pub(crate) const NO_DOCKER: &str = "the nodes run no Docker, and a runtime's socket would give the service the whole node. \
+    Remove it. For a proxy such as Traefik, give each service `x-minipod: {host: NAME}` instead";
+const GUARDED: &str = "a guarded release watches the new pods, and goes back if one fails";
+
+pub(crate) fn verdict(table: &[(&str, KeyVerdict)], key: &str) -> Option<KeyVerdict> {
+    table.iter().find(|(keys, _)| keys.split(' ').any(|known| known == key)).map(|(_, verdict)| *verdict)
+}
+
+/// `prefix` is the path of the key's owner, with a dot at its end.
+pub(crate) fn judge(table: &[(&str, KeyVerdict)], prefix: &str, untyped: &UntypedKey, findings: &mut ComposeFindings) {
+    let (place, key) = (&untyped.value.place, format!("{prefix}{}", untyped.key));
+    match verdict(table, &untyped.key).unwrap_or(Refused("remove it")) {
+        WithoutEffect(reason) => findings.without_effect(place, key, reason),
+        Refused(advice) => findings.refuse(place, key, format!("is not supported: {advice}")),
+    }
+}
+
+pub(crate) fn of_service(member: &PodMember, pod: &mut PodDraft, findings: &mut ComposeFindings) {
+    let service = member.service;
+    for untyped in &service.untyped {
+        let text = if let LooseValue::Text(text) = &untyped.value.value { text.as_str() } else { "" };
+        match (untyped.key.as_str(), text) {
+            ("runtime", "runc" | "crun") | ("userns_mode", "host") | ("cgroup", "private") => {}
+            ("runtime", "nvidia") => pod.spec.runtime_class_name = text.to_owned(),
+            _ => judge(OF_SERVICES, &format!("{}.", member.key("")), untyped, findings),
+        }
+    }
+    let other_action = service.deploy.update_failure_action.as_ref().filter(|action| action.value != "rollback");
+    let typed: [(&str, Option<&FilePlace>, &str); 4] = [
+        ("labels", service.labels.values().next().map(|label| &label.place), LABELS),
+        (
+            "ulimits",
+            service.ulimits.values().next().map(|limit| &limit.place),
+            "a container has the limits of its node's agent",
+        ),
+        (
+            "pids_limit",
+            service.pids_limit.as_ref().map(|limit| &limit.place),
+            "the agent's --pod-pids-limit holds for all pods",
+        ),
+        ("deploy.update_config.failure_action", other_action.map(|action| &action.place), GUARDED),
+    ];
+    for (key, place, reason) in typed {
+        if let Some(place) = place {
+            findings.without_effect(place, member.key(key), reason);
+        }
+    }
+}

@@ -1,0 +1,68 @@
+//! Puts the keys of a group's services together into one pod.
+
+use std::collections::BTreeMap;
+
+use minipod_compose_file::DependencyCondition;
+use minipod_proto::v1::Probe;
+
+use crate::{
+    draft::{PodDraft, PodMember, ProjectDraft},
+    entrances::ProjectEntrances,
+    files::{self, ContentObject},
+    groups::ServiceGroup,
+    local::PinnedImages,
+    mounts::{MountTranslator, SharedVolumes},
+    networks, other_keys, process, resources, security,
+};
+
+/// The parts of a project that its pods refer to.
+pub(crate) struct PodSurroundings<'a> {
+    pub images: &'a PinnedImages,
+    pub volumes: SharedVolumes<'a>,
+    pub contents: BTreeMap<String, ContentObject>,
+    pub entrances: ProjectEntrances<'a>,
+    /// The project has more than one pod.
+    pub has_peers: bool,
+}
+
+pub(crate) fn of_group<'a>(
+    draft: &mut ProjectDraft<'a>,
+    around: &mut PodSurroundings<'a>,
+    group: &ServiceGroup<'a>,
+) -> PodDraft {
+    let (mut pod, leader, names) = (PodDraft::default(), group.leader(), group.names());
+    let mut open_rules = Vec::from_iter(around.entrances.publish(draft, leader));
+    for member in &group.members {
+        let (service, findings) = (member.service, &mut draft.findings);
+        pod.annotations.extend(service.annotations.iter().map(|(name, value)| (name.clone(), value.value.clone())));
+        other_keys::of_service(member, &mut pod, findings);
+        resources::select_nodes(member, &mut pod, findings);
+        networks::resolver(member, around.has_peers && !leader.service.networks.is_empty(), &mut pod, findings);
+        let mut container = process::container(draft, member, around.images, &mut pod);
+        container.security_context = Some(Box::new(security::context(member, &names, &mut pod, &mut draft.findings)));
+        container.resources = resources::requirements(member, &mut draft.findings);
+        MountTranslator { draft, shared: &around.volumes, member, container: &mut container, pod: &mut pod }
+            .mount_all();
+        files::mount_contents(draft, member, &around.contents, (&mut container, &mut pod));
+        open_rules.extend(around.entrances.route(draft, member, leader));
+        if let Some(probe) = container.readiness_probe.as_deref().filter(|_| is_awaited_in_pod(member, group)) {
+            // The other containers start only when the startup probe of a sidecar has passed.
+            let startup = Probe { failure_threshold: i32::MAX, ..probe.clone() };
+            container.startup_probe.get_or_insert(Box::new(startup));
+            container.restart_policy = "Always".to_owned();
+            pod.spec.init_containers.push(container);
+        } else {
+            pod.spec.containers.push(container);
+        }
+    }
+    networks::join(draft, group, open_rules, &mut pod);
+    let stops_first = leader.service.deploy.update_order.as_ref().is_some_and(|order| order.value == "stop-first");
+    pod.is_exclusive |= stops_first || !pod.claims.is_empty();
+    pod
+}
+
+/// Whether another service of the pod waits until this one is healthy, as the clients of a VPN do.
+fn is_awaited_in_pod(member: &PodMember, group: &ServiceGroup) -> bool {
+    let mut dependencies = group.members.iter().filter_map(|other| other.service.depends_on.get(member.name));
+    dependencies.any(|dependency| dependency.value.condition == DependencyCondition::Healthy)
+}

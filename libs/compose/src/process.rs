@@ -1,0 +1,213 @@
+//! Translates the process of a service: its image, command, variables, hooks and end.
+
+use std::{collections::BTreeMap, time::Duration};
+
+use minipod_compose_file::{LifecycleHook, Written};
+use minipod_proto::{
+    Kind, base64,
+    names::{config_key, env_name},
+    v1::{Container, EnvVar, EnvVarSource, ExecAction, LifecycleHandler, PodOs, SecretKeySelector},
+};
+use serde_json::json;
+use sha2::Digest;
+
+use crate::{
+    draft::{PodDraft, PodMember, ProjectDraft},
+    findings::ComposeFindings,
+    health,
+    local::PinnedImages,
+    names::{label_of, short_hash},
+};
+
+/// Docker's time between the stop signal and KILL.
+const DEFAULT_GRACE: Duration = Duration::from_secs(10);
+/// Linux's signals from number 1.
+const SIGNALS: &str = "HUP INT QUIT ILL TRAP ABRT BUS FPE KILL USR1 SEGV USR2 PIPE ALRM TERM STKFLT CHLD CONT STOP \
+                       TSTP TTIN TTOU URG XCPU XFSZ VTALRM PROF WINCH IO PWR SYS";
+
+/// The name of a service's image.
+pub(crate) fn image_name(namespace: &str, member: &PodMember) -> String {
+    match &member.service.image {
+        Some(image) => image.value.clone(),
+        None => format!("minipod.local/{namespace}-{}", member.id),
+    }
+}
+
+/// The container of a service, without its volumes, rights and limits.
+pub(crate) fn container(
+    draft: &mut ProjectDraft,
+    member: &PodMember,
+    images: &PinnedImages,
+    pod: &mut PodDraft,
+) -> Container {
+    let service = member.service;
+    let is_on = |flag: &Option<Written<bool>>| flag.as_ref().is_some_and(|flag| flag.value);
+    let mut container = Container {
+        name: member.id.clone(),
+        working_dir: service.working_dir.clone().unwrap_or_default().value,
+        tty: is_on(&service.tty),
+        stdin: is_on(&service.stdin_open),
+        ..Container::default()
+    };
+    image(draft, member, images, &mut container);
+    let findings = &mut draft.findings;
+    let mut hidden = BTreeMap::new();
+    for (name, value) in &service.environment {
+        if env_name(name).is_err() {
+            // A broken line of an env_file can put a part of a secret into the name.
+            findings.refuse(&value.place, member.key("environment"), "want a name of printable ASCII without '='");
+        } else if value.from_variable {
+            hidden.insert(name.clone(), value.value.clone());
+        } else {
+            container.env.push(EnvVar { name: name.clone(), value: as_text(&value.value), value_from: None });
+        }
+    }
+    command(member, &mut container, &mut hidden, findings);
+    health::probes(member, &mut container, &mut hidden, findings);
+    hooks(member, &mut container, findings);
+    stop(member, &mut container, pod, findings);
+    if is_on(&service.init) {
+        // The infra container is then process 1, and collects the orphans.
+        pod.spec.share_process_namespace = Some(true);
+    }
+    hide(draft, member, &hidden, &mut container, pod);
+    container
+}
+
+fn image(draft: &mut ProjectDraft, member: &PodMember, images: &PinnedImages, container: &mut Container) {
+    let service = member.service;
+    let name = image_name(&draft.namespace, member);
+    let is_reference = |text: &str| {
+        text.starts_with(|first: char| first.is_ascii_alphanumeric())
+            && !text.ends_with([':', '/', '@'])
+            && text.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"._-/:@[]".contains(&byte))
+    };
+    if let Some(image) = service.image.as_ref().filter(|image| !is_reference(&image.value)) {
+        draft.findings.want(image, member.key("image"), "the name of an image, such as nginx:1.27");
+    }
+    let pinned = images.get(&name).cloned();
+    let policy = match service.pull_policy.as_ref().filter(|_| service.build.is_none() && pinned.is_none()) {
+        // Docker pulls only a missing image, also with the tag `latest`.
+        None => "IfNotPresent",
+        Some(policy) => match policy.value.as_str() {
+            "always" => "Always",
+            "never" => "Never",
+            "missing" | "build" => "IfNotPresent",
+            _ => {
+                let reason = "a node pulls only an image that it lacks. Use `always`, or change the tag";
+                draft.findings.without_effect(&policy.place, member.key("pull_policy"), reason);
+                "IfNotPresent"
+            }
+        },
+    };
+    (container.image, container.image_pull_policy) = (pinned.unwrap_or(name), policy.to_owned());
+}
+
+/// Nodes replace `$(NAME)` and `$$` in commands and values, and Docker does not.
+fn as_text(text: &str) -> String {
+    if text.contains("$(") || text.contains("$$") { text.replace('$', "$$") } else { text.to_owned() }
+}
+
+/// The words of a command that has the value of a variable go into `hidden`, and the node puts them back.
+fn words(list: Option<&Written<Vec<String>>>, prefix: &str, hidden: &mut BTreeMap<String, String>) -> Vec<String> {
+    let Some(list) = list else { return Vec::new() };
+    if !list.from_variable {
+        return list.value.iter().map(|word| as_text(word)).collect();
+    }
+    let names: Vec<String> = (0..list.value.len()).map(|position| format!("{prefix}_{position}")).collect();
+    hidden.extend(names.iter().cloned().zip(list.value.iter().cloned()));
+    names.iter().map(|name| format!("$({name})")).collect()
+}
+
+fn command(
+    member: &PodMember,
+    container: &mut Container,
+    hidden: &mut BTreeMap<String, String>,
+    findings: &mut ComposeFindings,
+) {
+    let service = member.service;
+    let arguments = words(service.command.as_ref(), "MINIPOD_COMMAND", hidden);
+    match &service.entrypoint {
+        Some(entrypoint) if entrypoint.value.iter().all(String::is_empty) => {
+            if arguments.is_empty() {
+                let message = "a pod cannot drop the image's entrypoint and keep its command: add `command`";
+                findings.refuse(&entrypoint.place, member.key("entrypoint"), message);
+            }
+            container.command = arguments;
+        }
+        entrypoint => {
+            if let (Some(command), None) = (service.command.as_ref().filter(|_| arguments.is_empty()), entrypoint) {
+                let reason = "the image's command stays. Set `entrypoint` to drop it";
+                findings.without_effect(&command.place, member.key("command"), reason);
+            }
+            (container.command, container.args) = (words(entrypoint.as_ref(), "MINIPOD_ENTRYPOINT", hidden), arguments);
+        }
+    }
+}
+
+fn hooks(member: &PodMember, container: &mut Container, findings: &mut ComposeFindings) {
+    if let Some(handler) = hook(&member.service.post_start, member.key("post_start"), findings) {
+        container.lifecycle.get_or_insert_default().post_start = Some(handler);
+    }
+    if let Some(handler) = hook(&member.service.pre_stop, member.key("pre_stop"), findings) {
+        container.lifecycle.get_or_insert_default().pre_stop = Some(handler);
+    }
+}
+
+fn hook(hooks: &[Written<LifecycleHook>], key: String, findings: &mut ComposeFindings) -> Option<LifecycleHandler> {
+    let first = hooks.first()?;
+    if let Some(second) = hooks.get(1) {
+        findings.refuse(&second.place, &key, "a container has one such hook: join the commands with sh -c");
+    }
+    if first.value.user.is_some() || first.value.working_dir.is_some() {
+        let message =
+            "a hook has the container's user and directory: remove `user` and `working_dir`, or use a one-off service";
+        findings.refuse(&first.place, &key, message);
+    }
+    if first.from_variable {
+        findings.note(&first.place, key, health::VISIBLE_VARIABLE);
+    }
+    Some(LifecycleHandler { exec: Some(ExecAction { command: first.value.command.clone() }), ..Default::default() })
+}
+
+fn stop(member: &PodMember, container: &mut Container, pod: &mut PodDraft, findings: &mut ComposeFindings) {
+    let grace = member.service.stop_grace_period.as_ref().map_or(DEFAULT_GRACE, |grace| grace.value);
+    let longest = &mut pod.spec.termination_grace_period_seconds;
+    *longest = (*longest).max(Some(health::whole_seconds(grace).into()));
+    let Some(signal) = &member.service.stop_signal else { return };
+    let written = signal.value.to_ascii_uppercase();
+    let written = written.strip_prefix("SIG").unwrap_or(&written);
+    let mut known = SIGNALS.split_whitespace().zip(1_u8..);
+    let found = known.find(|(name, number)| *name == written || written.parse() == Ok(*number));
+    let Some(name) = found.map(|(name, _)| name).or(written.starts_with("RTM").then_some(written)) else {
+        return findings.want(signal, member.key("stop_signal"), "a signal such as SIGINT");
+    };
+    container.lifecycle.get_or_insert_default().stop_signal = format!("SIG{name}");
+    // Kubernetes accepts a signal only in a pod that names its system.
+    pod.spec.os = Some(PodOs { name: "linux".to_owned() });
+}
+
+/// Gives the container these variables through a Secret.
+fn hide(
+    draft: &mut ProjectDraft,
+    member: &PodMember,
+    hidden: &BTreeMap<String, String>,
+    container: &mut Container,
+    pod: &mut PodDraft,
+) {
+    if hidden.is_empty() {
+        return;
+    }
+    let secret = label_of(&[&member.id, "env"]);
+    let mut data = BTreeMap::new();
+    for (name, value) in hidden {
+        let key = if config_key(name).is_ok() { name.clone() } else { short_hash(name, 16) };
+        data.insert(key.clone(), base64::encode(value.as_bytes()));
+        let secret_key_ref = Some(SecretKeySelector { name: secret.clone(), key, optional: None });
+        let value_from = Some(EnvVarSource { secret_key_ref, ..EnvVarSource::default() });
+        container.env.push(EnvVar { name: name.clone(), value: String::new(), value_from });
+    }
+    let fields = json!({"data": data});
+    pod.contents.update(fields.to_string());
+    draft.add_own(member, Kind::Secret, &secret, (&member.service.place, "environment"), fields);
+}

@@ -1,0 +1,150 @@
+//! Translates the rights of a service: its user, capabilities, profiles, namespaces and kernel parameters.
+
+use minipod_compose_file::Written;
+use minipod_proto::{
+    runtime::USER_ANNOTATION_PREFIX,
+    v1::{AppArmorProfile, Capabilities, SeccompProfile, SecurityContext, Sysctl},
+};
+
+use crate::{
+    draft::{PodDraft, PodMember},
+    findings::ComposeFindings,
+};
+
+/// Linux's capabilities. Only a node would notice an unknown one.
+const CAPABILITIES: &str = "ALL AUDIT_CONTROL AUDIT_READ AUDIT_WRITE BLOCK_SUSPEND BPF CHECKPOINT_RESTORE CHOWN \
+    DAC_OVERRIDE DAC_READ_SEARCH FOWNER FSETID IPC_LOCK IPC_OWNER KILL LEASE LINUX_IMMUTABLE MAC_ADMIN MAC_OVERRIDE \
+    MKNOD NET_ADMIN NET_BIND_SERVICE NET_BROADCAST NET_RAW PERFMON SETFCAP SETGID SETPCAP SETUID SYSLOG SYS_ADMIN \
+    SYS_BOOT SYS_CHROOT SYS_MODULE SYS_NICE SYS_PACCT SYS_PTRACE SYS_RAWIO SYS_RESOURCE SYS_TIME SYS_TTY_CONFIG \
+    WAKE_ALARM";
+
+/// `pod_members` are the names of all services in the pod.
+pub(crate) fn context(
+    member: &PodMember,
+    pod_members: &[&str],
+    pod: &mut PodDraft,
+    findings: &mut ComposeFindings,
+) -> SecurityContext {
+    let service = member.service;
+    let if_on = |flag: &Option<Written<bool>>| flag.as_ref().is_some_and(|flag| flag.value).then_some(true);
+    let mut context = SecurityContext {
+        privileged: if_on(&service.privileged),
+        read_only_root_filesystem: if_on(&service.read_only),
+        // sudo and other set-uid programs work in Docker.
+        allow_privilege_escalation: Some(true),
+        ..SecurityContext::default()
+    };
+    let add = capabilities(&service.cap_add, member.key("cap_add"), findings);
+    let mut drop = capabilities(&service.cap_drop, member.key("cap_drop"), findings);
+    // Docker keeps a capability that both lists name, and a node would drop it.
+    drop.retain(|name| name == "ALL" || !add.contains(name));
+    context.capabilities = (!add.is_empty() || !drop.is_empty()).then_some(Capabilities { add, drop });
+    user(member, &mut context, pod, findings);
+    for option in &service.security_opt {
+        security_option(member, option, &mut context, findings);
+    }
+    for (name, value) in &service.sysctls {
+        let sysctls = &mut pod.spec.security_context.get_or_insert_default().sysctls;
+        sysctls.push(Sysctl { name: name.clone(), value: value.value.clone() });
+    }
+    if let Some(first) = service.sysctls.values().next() {
+        let message = "a node sets only Kubernetes' safe sysctls, and those of its agent's --allowed-unsafe-sysctls";
+        findings.note(&first.place, member.key("sysctls"), message);
+    }
+    namespaces(member, pod_members, pod, findings);
+    context
+}
+
+fn capabilities(list: &[Written<String>], key: String, findings: &mut ComposeFindings) -> Vec<String> {
+    let mut names = Vec::new();
+    for written in list {
+        let name = written.value.to_ascii_uppercase();
+        match CAPABILITIES.split_whitespace().find(|known| *known == name.strip_prefix("CAP_").unwrap_or(&name)) {
+            Some(known) => names.push(known.to_owned()),
+            None => findings.want(written, &key, "a capability such as NET_ADMIN"),
+        }
+    }
+    names
+}
+
+fn number_of(id: &str) -> Option<i64> {
+    if id == "root" { Some(0) } else { id.parse::<u32>().ok().map(i64::from) }
+}
+
+fn user(member: &PodMember, context: &mut SecurityContext, pod: &mut PodDraft, findings: &mut ComposeFindings) {
+    for group in &member.service.group_add {
+        match number_of(&group.value) {
+            Some(id) => pod.spec.security_context.get_or_insert_default().supplemental_groups.push(id),
+            None => findings.want(group, member.key("group_add"), "the group's number"),
+        }
+    }
+    let Some(written) = member.service.user.as_ref().filter(|user| !user.value.is_empty()) else { return };
+    let (user, group) = written.value.split_once(':').unwrap_or((&written.value, ""));
+    let user = if user.is_empty() { Some(0) } else { number_of(user) };
+    if user.is_some() && (group.is_empty() || number_of(group).is_some()) {
+        (context.run_as_user, context.run_as_group) = (user, number_of(group));
+        return;
+    }
+    pod.annotations.insert(format!("{USER_ANNOTATION_PREFIX}{}", member.id), written.value.clone());
+    // An agent of an earlier release ignores the annotation, and must not run the process as root instead.
+    context.run_as_non_root = (user != Some(0)).then_some(true);
+}
+
+fn security_option(
+    member: &PodMember,
+    option: &Written<String>,
+    context: &mut SecurityContext,
+    findings: &mut ComposeFindings,
+) {
+    let key = member.key("security_opt");
+    match option.value.split_once(['=', ':']).unwrap_or((&option.value, "true")) {
+        ("no-new-privileges", "false") | ("seccomp", "builtin") | ("apparmor", "docker-default") => {}
+        ("no-new-privileges", "true") => {
+            let has_admin = context.capabilities.iter().flat_map(|lists| &lists.add).any(|name| name == "SYS_ADMIN");
+            if context.privileged.is_some() {
+                return findings.refuse(
+                    &option.place,
+                    key,
+                    "a privileged container may always gain rights: remove one of the two",
+                );
+            }
+            // Kubernetes refuses `false` beside SYS_ADMIN. Nodes allow no new privileges without the field either.
+            context.allow_privilege_escalation = (!has_admin).then_some(false);
+        }
+        ("seccomp", "unconfined") => {
+            context.seccomp_profile = Some(SeccompProfile { r#type: "Unconfined".to_owned(), ..Default::default() });
+        }
+        ("apparmor", profile) => {
+            let (kind, profile) = if profile == "unconfined" { ("Unconfined", "") } else { ("Localhost", profile) };
+            context.app_armor_profile =
+                Some(AppArmorProfile { r#type: kind.to_owned(), localhost_profile: profile.to_owned() });
+        }
+        ("label", _) => findings.without_effect(&option.place, key, "nodes set no SELinux labels"),
+        _ => findings.want(option, key, "no-new-privileges, seccomp=unconfined or apparmor=PROFILE"),
+    }
+}
+
+fn namespaces(member: &PodMember, pod_members: &[&str], pod: &mut PodDraft, findings: &mut ComposeFindings) {
+    const WANTED: &str = "host, or service:NAME of a service whose network this one shares by network_mode";
+    let is_in_pod = |mode: &str| mode.strip_prefix("service:").is_some_and(|name| pod_members.contains(&name));
+    if let Some(pid) = &member.service.pid {
+        match pid.value.as_str() {
+            "" => {}
+            "host" => pod.spec.host_pid = true,
+            mode if is_in_pod(mode) => pod.spec.share_process_namespace = Some(true),
+            _ => findings.want(pid, member.key("pid"), WANTED),
+        }
+    }
+    if let Some(ipc) = &member.service.ipc {
+        match ipc.value.as_str() {
+            "" | "private" | "shareable" => {}
+            "host" => pod.spec.host_ipc = true,
+            mode if is_in_pod(mode) => {}
+            _ => findings.want(ipc, member.key("ipc"), WANTED),
+        }
+    }
+    if pod.spec.host_pid {
+        // The node's first process collects the orphans, and a pod cannot have both fields.
+        pod.spec.share_process_namespace = None;
+    }
+}

@@ -1,0 +1,165 @@
+//! The steps of a translation, and the order in which `up` starts the services.
+
+use std::collections::BTreeMap;
+
+use minipod_compose_file::{ComposeProblems, ComposeProject, DependencyCondition, FilePlace};
+use minipod_proto::{Kind, names::dns_label};
+use serde_json::{Value, json};
+
+use crate::{
+    claims,
+    draft::{PodDraft, ProjectDraft},
+    entrances::ProjectEntrances,
+    extension::ProjectExtension,
+    files,
+    findings::ComposeFindings,
+    groups::{self, ServiceGroup},
+    health,
+    local::{LocalFiles, PinnedImages},
+    mounts::SharedVolumes,
+    names::{object_name, short_hash},
+    networks,
+    object_set::{ComposeObjectSet, DraftObject},
+    other_keys,
+    plan::{AwaitedService, ComposePlan, PlannedService},
+    pod::{self, PodSurroundings},
+    process, service_names, workload,
+};
+
+/// The annotation of a template with a hash of the services whose change must restart it.
+const RESTARTS_WITH: &str = "compose.minipod.dev/restarts-with";
+
+/// The facts about a translated service that its dependents need.
+struct EarlierService {
+    fingerprint: String,
+    is_one_off: bool,
+    has_check: bool,
+    /// Its name has no address until it is healthy.
+    is_hidden: bool,
+}
+
+/// Translates a project. Equal inputs give equal plans.
+///
+/// # Errors
+/// All keys that minipod refuses.
+pub fn translate(
+    project: &ComposeProject,
+    files: &dyn LocalFiles,
+    images: &PinnedImages,
+) -> Result<ComposePlan, ComposeProblems> {
+    let mut findings = ComposeFindings::default();
+    let extension = ProjectExtension::read(project.minipod.as_ref(), &mut findings);
+    let groups = groups::in_order(project, &mut findings);
+    let (namespace, objects) = (object_name(&project.name), ComposeObjectSet::default());
+    let mut draft = ProjectDraft { project, namespace, files, volume_defaults: extension.volumes, findings, objects };
+    add_namespace(&mut draft);
+    for untyped in &project.untyped {
+        other_keys::judge(other_keys::OF_OTHERS, "", untyped, &mut draft.findings);
+    }
+    networks::check_all(&mut draft);
+    let has_gateway = groups.iter().flat_map(|group| &group.members).any(|member| !member.extension.hosts.is_empty());
+    let mut around = PodSurroundings {
+        images,
+        volumes: SharedVolumes::of(&mut draft),
+        contents: files::content_objects(&mut draft),
+        entrances: ProjectEntrances { has_gateway, ..ProjectEntrances::default() },
+        has_peers: groups.len() + project.inactive_services.len() > 1,
+    };
+    let mut pods: Vec<PodDraft> = groups.iter().map(|group| pod::of_group(&mut draft, &mut around, group)).collect();
+    claims::keep_together(&mut draft, &groups, &mut pods);
+    let hidden = service_names::add_all(&mut draft, &groups, &mut pods);
+    let (mut services, mut earlier) = (Vec::new(), BTreeMap::new());
+    for ((group, pod), is_hidden) in groups.iter().zip(pods).zip(hidden) {
+        services.extend(add_workload(&mut draft, &mut around, (group, pod, is_hidden), &mut earlier));
+    }
+    if let Some((place, spec)) = extension.backup {
+        add_of_project(
+            &mut draft,
+            Kind::BackupPlan,
+            "compose".to_owned(),
+            (place, "x-minipod.backup"),
+            json!({"spec": spec}),
+        );
+    }
+    let ProjectDraft { namespace, mut findings, objects, .. } = draft;
+    // A refused key often makes an object invalid too, and a second message would only confuse.
+    let (objects, external_objects) =
+        if findings.has_refusals() { Default::default() } else { objects.finish(&namespace, &mut findings) };
+    let inactive_services = project.inactive_services.iter().map(|name| object_name(name)).collect();
+    Ok(ComposePlan { namespace, objects, services, inactive_services, external_objects, notes: findings.into_notes()? })
+}
+
+fn add_of_project(draft: &mut ProjectDraft, kind: Kind, name: String, (place, key): (FilePlace, &str), fields: Value) {
+    draft.add(DraftObject { kind, name, key: key.to_owned(), place, owner: None, fields }, &[]);
+}
+
+fn add_namespace(draft: &mut ProjectDraft) {
+    let name = draft.namespace.clone();
+    if dns_label(&name).is_err() || name.starts_with("kube-") {
+        let message = format!(
+            "the project's name {name:?} cannot name its namespace: want at most 63 characters, a letter or digit at the \
+             end, and no kube- at the start. Set `name` or --project-name"
+        );
+        draft.findings.refuse(&FilePlace::default(), "name", message);
+    }
+    add_of_project(draft, Kind::Namespace, name, (FilePlace::default(), "name"), json!({}));
+}
+
+fn add_workload<'a>(
+    draft: &mut ProjectDraft,
+    around: &mut PodSurroundings,
+    (group, mut pod, is_hidden): (&ServiceGroup<'a>, PodDraft, bool),
+    earlier: &mut BTreeMap<&'a str, EarlierService>,
+) -> Vec<PlannedService> {
+    let waits_for = awaited(draft, group, earlier);
+    let restarting = group.dependencies().into_iter().filter(|(_, _, dependency)| dependency.value.restart);
+    let causes: String = restarting.filter_map(|(_, name, _)| Some(earlier.get(name)?.fingerprint.as_str())).collect();
+    if !causes.is_empty() {
+        pod.annotations.insert(RESTARTS_WITH.to_owned(), short_hash(&causes, 16));
+    }
+    let services: Vec<PlannedService> = (group.members.iter())
+        .map(|member| PlannedService {
+            name: member.name.to_owned(),
+            workload_kind: workload::kind_of(group),
+            workload: group.leader().id.clone(),
+            container: member.id.clone(),
+            image: process::image_name(&draft.namespace, member),
+            build: member.service.build.clone(),
+            waits_for: waits_for.clone(),
+            uploads: pod.uploads.clone(),
+            entrances: around.entrances.of_services.remove(member.name).unwrap_or_default(),
+        })
+        .collect();
+    let is_loaded =
+        services.iter().all(|service| service.build.is_some() || around.images.contains_key(&service.image));
+    let fingerprint = workload::add(draft, group, pod, is_loaded);
+    for member in &group.members {
+        let (fingerprint, has_check) = (fingerprint.clone(), health::own_check(member.service).is_some());
+        earlier.insert(member.name, EarlierService { fingerprint, is_one_off: group.is_one_off, has_check, is_hidden });
+    }
+    services
+}
+
+fn awaited(
+    draft: &mut ProjectDraft,
+    group: &ServiceGroup,
+    earlier: &BTreeMap<&str, EarlierService>,
+) -> Vec<AwaitedService> {
+    let mut awaited = Vec::new();
+    for (member, name, dependency) in group.dependencies() {
+        let Some(other) = earlier.get(name) else { continue };
+        let condition = match dependency.value.condition {
+            // In Docker, the name of a service that has started resolves.
+            DependencyCondition::Started if other.is_hidden => DependencyCondition::Healthy,
+            DependencyCondition::Healthy if other.is_one_off => DependencyCondition::CompletedSuccessfully,
+            DependencyCondition::Healthy if !other.has_check => {
+                let message = format!("{name} has no healthcheck in the file, so it counts as healthy when it runs");
+                draft.findings.note(&dependency.place, member.key("depends_on"), message);
+                DependencyCondition::Healthy
+            }
+            condition => condition,
+        };
+        awaited.push(AwaitedService { service: name.to_owned(), condition, is_required: dependency.value.required });
+    }
+    awaited
+}

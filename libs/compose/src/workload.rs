@@ -1,0 +1,155 @@
+//! Makes the Deployment or the Job of a group of services.
+
+use std::{collections::BTreeMap, time::Duration};
+
+use minipod_compose_file::RestartRule;
+use minipod_proto::{
+    Kind, fill,
+    releases::{BACK_WITH_CLAIMS, GUARDED, RELEASE, WATCH},
+    sleep::{self, Depth},
+};
+use serde_json::{Value, json};
+use sha2::Digest;
+
+use crate::{
+    draft::{PodDraft, PodMember, ProjectDraft},
+    groups::ServiceGroup,
+    health,
+    plan::{FINGERPRINT_ANNOTATION, PROJECT_LABEL, SERVICE_LABEL},
+};
+
+/// The time of a release for the pull of an image and the start of a pod, besides the time of the healthcheck.
+const PULL_TIME: Duration = Duration::from_secs(300);
+/// The same for an image that the cluster has.
+const START_TIME: Duration = Duration::from_secs(60);
+/// The longest value of [`WATCH`].
+const MAX_WATCH: Duration = Duration::from_secs(3_600);
+/// The repeats of a one-off service that names no limit, as in Kubernetes.
+const DEFAULT_REPEATS: u32 = 6;
+
+pub(crate) fn kind_of(group: &ServiceGroup) -> Kind {
+    if group.is_one_off { Kind::Job } else { Kind::Deployment }
+}
+
+/// Adds the workload, and returns a hash of all that its pods get. `is_loaded`: no image of it needs a pull.
+pub(crate) fn add(draft: &mut ProjectDraft, group: &ServiceGroup, mut pod: PodDraft, is_loaded: bool) -> String {
+    let leader = group.leader();
+    pod.labels.insert(PROJECT_LABEL.to_owned(), draft.namespace.clone());
+    pod.labels.insert(SERVICE_LABEL.to_owned(), leader.id.clone());
+    if !pod.fill.is_empty() {
+        pod.annotations.insert(fill::ANNOTATION.to_owned(), json!(pod.fill).to_string());
+    }
+    // A container of Docker gets neither a login for the cluster nor variables for other services.
+    (pod.spec.automount_service_account_token, pod.spec.enable_service_links) = (Some(false), Some(false));
+    if group.is_one_off {
+        pod.spec.restart_policy = "Never".to_owned();
+    }
+    let mut template = json!({"metadata": {"labels": pod.labels}, "spec": pod.spec});
+    if !pod.annotations.is_empty() {
+        template["metadata"]["annotations"] = json!(pod.annotations);
+    }
+    let fingerprint = hex::encode(&pod.contents.clone().chain_update(template.to_string()).finalize()[..8]);
+    if let Some(mode) = leader.service.deploy.mode.as_ref().filter(|mode| !mode.value.starts_with("replicated")) {
+        draft.findings.want(mode, leader.key("deploy.mode"), "replicated. For a pod on each node, write a DaemonSet");
+    }
+    let mut fields = match group.is_one_off {
+        true => job(draft, leader, &fingerprint),
+        false => deployment(draft, group, &pod, is_loaded),
+    };
+    fields["spec"]["template"] = template;
+    draft.add_own(leader, kind_of(group), &leader.id, (&leader.service.place, ""), fields);
+    draft.objects.add_users(kind_of(group), &leader.id, &group.names());
+    fingerprint
+}
+
+fn job(draft: &mut ProjectDraft, member: &PodMember, fingerprint: &str) -> Value {
+    let service = member.service;
+    if let Some((after, _)) = &member.extension.sleep {
+        draft.findings.refuse(&after.place, member.key("x-minipod.sleep"), "a one-off service cannot sleep: remove it");
+    }
+    let repeats = match service.restart.as_ref().map(|restart| restart.value) {
+        None | Some(RestartRule::No) => 0,
+        Some(RestartRule::OnFailure { max_retries: Some(repeats @ 1..) }) => repeats,
+        Some(_) => DEFAULT_REPEATS,
+    };
+    let always = [RestartRule::Always, RestartRule::UnlessStopped];
+    if let Some(restart) = service.restart.as_ref().filter(|restart| always.contains(&restart.value)) {
+        draft.findings.note(
+            &restart.place,
+            member.key("restart"),
+            "a one-off service starts again only after a failure",
+        );
+    }
+    let mut spec = json!({"backoffLimit": repeats});
+    let mut fingerprint = fingerprint.to_owned();
+    if let Some(replicas) = service.replicas.as_ref().filter(|replicas| replicas.value != 1) {
+        (spec["completions"], spec["parallelism"]) = (replicas.value.into(), replicas.value.into());
+        fingerprint = format!("{fingerprint}-{}", replicas.value);
+    }
+    json!({"metadata": {"annotations": {FINGERPRINT_ANNOTATION: fingerprint}}, "spec": spec})
+}
+
+fn deployment(draft: &mut ProjectDraft, group: &ServiceGroup, pod: &PodDraft, is_loaded: bool) -> Value {
+    let leader = group.leader();
+    let (service, deploy) = (leader.service, &leader.service.deploy);
+    for member in &group.members {
+        let may_end = |rule: RestartRule| matches!(rule, RestartRule::No | RestartRule::OnFailure { .. });
+        if let Some(restart) = member.service.restart.as_ref().filter(|restart| may_end(restart.value)) {
+            let message =
+                "the service starts again whenever it ends. If it is meant to end, add `x-minipod: {one_off: true}`";
+            draft.findings.note(&restart.place, member.key("restart"), message);
+        }
+    }
+    let mut annotations = BTreeMap::from([(RELEASE, GUARDED.to_owned())]);
+    let asks_for_rollback = deploy.update_failure_action.as_ref().is_some_and(|action| action.value == "rollback");
+    if leader.extension.rollback.unwrap_or(asks_for_rollback) {
+        annotations.insert(BACK_WITH_CLAIMS, "true".to_owned());
+    } else if leader.extension.rollback.is_some() && pod.claims.is_empty() {
+        let reason = "a service without volumes always goes back";
+        draft.findings.without_effect(&service.place, leader.key("x-minipod.rollback"), reason);
+    }
+    let watch = deploy.update_monitor.as_ref().map_or(Duration::ZERO, |monitor| monitor.value.min(MAX_WATCH));
+    if !watch.is_zero() {
+        annotations.insert(WATCH, format!("{}s", health::whole_seconds(watch)));
+    }
+    if let Some((after, depth)) = &leader.extension.sleep {
+        if pod.spec.host_network {
+            draft.findings.refuse(&after.place, leader.key("x-minipod.sleep"), "remove it, or `network_mode: host`");
+        }
+        annotations.insert(sleep::AFTER, after.value.clone());
+        annotations.extend((*depth == Depth::Stop).then(|| (sleep::DEPTH, "Stop".to_owned())));
+    }
+    let mut spec =
+        json!({"selector": {"matchLabels": {SERVICE_LABEL: leader.id}}, "strategy": strategy(draft, leader, pod)});
+    // Without the field, `up` keeps the number that `minictl scale` or an autoscaler has set.
+    if let Some(replicas) = &service.replicas {
+        spec["replicas"] = replicas.value.into();
+    }
+    let patience = group.members.iter().map(|member| health::patience(member.service)).max().unwrap_or_default();
+    if !patience.is_zero() || !watch.is_zero() {
+        let deadline = patience.saturating_add(watch + if is_loaded { START_TIME } else { PULL_TIME });
+        // The highest number would mean no deadline.
+        spec["progressDeadlineSeconds"] = health::whole_seconds(deadline).min(i32::MAX - 1).into();
+    }
+    json!({"metadata": {"annotations": annotations}, "spec": spec})
+}
+
+fn strategy(draft: &mut ProjectDraft, leader: &PodMember, pod: &PodDraft) -> Value {
+    let deploy = &leader.service.deploy;
+    if pod.is_exclusive {
+        const REASON: &str = "the old pods of this service end before new ones start";
+        if let Some(order) = deploy.update_order.as_ref().filter(|order| order.value == "start-first") {
+            draft.findings.without_effect(&order.place, leader.key("deploy.update_config.order"), REASON);
+        }
+        if let Some(count) = &deploy.update_parallelism {
+            draft.findings.without_effect(&count.place, leader.key("deploy.update_config.parallelism"), REASON);
+        }
+        return json!({"type": "Recreate"});
+    }
+    let surge = match deploy.update_parallelism.as_ref().map(|count| count.value) {
+        None => json!("25%"),
+        Some(0) => json!("100%"),
+        Some(count) => json!(count),
+    };
+    json!({"type": "RollingUpdate", "rollingUpdate": {"maxSurge": surge, "maxUnavailable": 0}})
+}
