@@ -1,25 +1,113 @@
-//! Reads compose files into one typed project, as Docker Compose version 2 does.
+//! Reads compose files into one typed project, as Docker Compose version 2 does. Files and variables come through
+//! [`ComposeInputs`], so the crate has no I/O.
+//!
+//! | step | module |
+//! |---|---|
+//! | find the files, `.env` and the name | `find`, `env_file` |
+//! | read each file into a tree with lines | `yaml`, `tree` |
+//! | replace its variables | `interpolate` |
+//! | follow `extends` and `include`, and merge the files | `assemble`, `merge` |
+//! | read the tree into the model, and check it | `read`, `model` |
+//!
+//! `syntax` has the small languages, such as ports and durations. `loading` collects the problems and has the limits.
+//!
+//! The crate accepts some files that Docker Compose refuses, where their meaning is clear: a number in the place of a
+//! text, a key without a value, or an item that a list has twice. It does not look into the values of untyped keys.
 
+mod assemble;
+mod env_file;
+mod find;
 mod inputs;
+mod interpolate;
+mod loading;
+mod merge;
 mod model;
 mod problem;
+mod read;
+mod syntax;
+mod tree;
+mod yaml;
+
+use std::rc::Rc;
 
 pub use inputs::{ComposeInputs, ComposeOptions, InputsInMemory, MAX_FILE_BYTES};
 pub use model::*;
 pub use problem::{ComposeProblem, ComposeProblems, FilePlace};
+pub use syntax::encoding::{UndecodableText, decode_text};
+
+use crate::{
+    assemble::{ComposeText, TreeAssembler},
+    find::ProjectFiles,
+    loading::Loading,
+};
 
 /// Reads a project.
 ///
 /// # Errors
 /// All problems of its files.
-pub fn load_project(_options: &ComposeOptions, _inputs: &dyn ComposeInputs) -> Result<ComposeProject, ComposeProblems> {
-    Err(ComposeProblems::default())
+pub fn load_project(options: &ComposeOptions, inputs: &dyn ComposeInputs) -> Result<ComposeProject, ComposeProblems> {
+    let loading = Loading::new(inputs, &options.working_directory);
+    let project = load(&loading, options);
+    loading.finish(project).map(|(project, warnings)| ComposeProject { warnings, ..project })
 }
 
 /// Finds only the project's name, so that `down` works although a service has a problem or a variable is missing.
 ///
 /// # Errors
 /// When the name is not valid, or no option names it and no file can be read.
-pub fn project_name(_options: &ComposeOptions, _inputs: &dyn ComposeInputs) -> Result<String, ComposeProblems> {
-    Err(ComposeProblems::default())
+pub fn project_name(options: &ComposeOptions, inputs: &dyn ComposeInputs) -> Result<String, ComposeProblems> {
+    let loading = Loading::new(inputs, &options.working_directory);
+    // With the option, no file is needed, so a broken `.env` is no obstacle.
+    let name = if options.project_name.as_ref().is_some_and(|name| !name.is_empty()) {
+        find::given_name(&loading, options, &Default::default())
+    } else {
+        let found = find::find_project(&loading, options);
+        find::given_name(&loading, options, &found.variables)
+            .or_else(|| name_of_files(&loading, &read_texts(&loading, &found)?, &found))
+    };
+    loading.finish(name).map(|(name, _)| name)
+}
+
+fn load(loading: &Loading, options: &ComposeOptions) -> Option<ComposeProject> {
+    let mut found = find::find_project(loading, options);
+    let texts = read_texts(loading, &found)?;
+    let name =
+        find::given_name(loading, options, &found.variables).or_else(|| name_of_files(loading, &texts, &found))?;
+    found.variables.project_name = Some(name.clone());
+    let tree = TreeAssembler::new(loading).assemble(&texts, &found.directory, found.variables)?;
+    let project = read::read_project(loading, &tree, options)?;
+    Some(ComposeProject { name, directory: found.directory, files: found.files, ..project })
+}
+
+fn read_texts(loading: &Loading, found: &ProjectFiles) -> Option<Vec<ComposeText>> {
+    if found.files.is_empty() {
+        let message = "found no compose.yaml or docker-compose.yml here or above, want one, or the option --file";
+        loading.error(&loading.place_of(&found.directory), "", message);
+        return None;
+    }
+    let texts: Vec<_> = found.files.iter().map(|path| ComposeText::read(loading, path, None)).collect();
+    texts.into_iter().collect()
+}
+
+/// The files can use the name as a variable, so they are read once for the name alone.
+fn name_of_files(loading: &Loading, texts: &[ComposeText], found: &ProjectFiles) -> Option<String> {
+    let variables = Rc::new(found.variables.clone());
+    let (mut name, mut is_complete) = (None, true);
+    loading.without_charge(|| {
+        for text in texts {
+            let documents = text.documents(loading, &found.directory, &variables);
+            is_complete &= documents.is_some();
+            name = documents
+                .iter()
+                .flatten()
+                .filter_map(|document| document.get("name"))
+                .next_back()
+                .cloned()
+                .or(name.take());
+        }
+    });
+    if let Some(name) = &mut name {
+        interpolate::interpolate(loading, name, &mut vec!["name"]);
+    }
+    is_complete.then(|| find::implied_name(loading, name.as_ref(), &found.directory))
 }

@@ -11,6 +11,13 @@ pub struct FilePlace {
     pub line: u32,
 }
 
+impl FilePlace {
+    /// Another line of the same file.
+    pub(crate) fn at_line(&self, line: usize) -> Self {
+        Self { file: self.file.clone(), line: u32::try_from(line).unwrap_or(u32::MAX) }
+    }
+}
+
 impl fmt::Display for FilePlace {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self.line {
@@ -63,3 +70,20 @@ impl fmt::Display for ComposeProblems {
 }
 
 impl std::error::Error for ComposeProblems {}
+
+/// Puts a text in quotes, and cuts it after 60 letters.
+pub(crate) fn quoted(text: &str) -> String {
+    match text.char_indices().nth(60) {
+        Some((end, _)) => format!("{:?}...", &text[..end]),
+        None => format!("{text:?}"),
+    }
+}
+
+/// A question such as `; did you mean image?` if a known name differs from `name` in a few letters.
+pub(crate) fn suggestion<'a>(name: &str, known: impl Iterator<Item = &'a str>) -> Option<String> {
+    // The limits bound the time, which grows with the product of both lengths and the number of names.
+    let name = Some(name).filter(|name| name.len() <= 40)?.to_ascii_lowercase();
+    let similar = known.take(200).filter(|known| known.len().abs_diff(name.len()) <= 3);
+    let (distance, nearest) = similar.map(|known| (strsim::osa_distance(&name, known), known)).min()?;
+    (distance <= (name.len() / 3).min(3)).then(|| format!("; did you mean {nearest}?"))
+}

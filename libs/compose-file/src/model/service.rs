@@ -38,7 +38,7 @@ pub struct ComposeService {
     pub post_start: Vec<Written<LifecycleHook>>,
     pub pre_stop: Vec<Written<LifecycleHook>>,
     pub healthcheck: Option<Written<Healthcheck>>,
-    /// `restart`, or else `deploy.restart_policy`.
+    /// `deploy.restart_policy`, or else `restart`.
     pub restart: Option<Written<RestartRule>>,
     /// With the services that `links`, `volumes_from` and `service:NAME` imply. All of them are active, and form no
     /// circle.

@@ -1,0 +1,160 @@
+//! Reads `.env` and the files of `env_file`. Any part of such a file may be secret, so messages have only the line.
+
+use std::collections::BTreeMap;
+
+use crate::{loading::Loading, model::Written, problem::FilePlace, syntax::template::TemplateFault};
+
+/// The values that the files have given so far.
+pub(crate) type EnvValues = BTreeMap<String, Written<String>>;
+
+const WANT_ENTRY: &str = "want NAME=value, with a name of letters, digits and _, or # before a comment";
+
+/// One file of variables.
+pub(crate) struct EnvFile<'a> {
+    pub loading: &'a Loading<'a>,
+    pub place: FilePlace,
+    /// The variables that have priority over earlier lines in `${NAME}`.
+    pub outer: &'a dyn Fn(&str) -> Option<String>,
+}
+
+impl EnvFile<'_> {
+    /// Adds the entries of a text in Docker Compose's format, which has quotes, comments and variables.
+    pub fn read(&self, text: &str, values: &mut EnvValues) {
+        let (mut rest, mut line) = (text, 1);
+        while !self.loading.is_exhausted() {
+            let entry = rest.trim_start();
+            line += rest[..rest.len() - entry.len()].matches('\n').count();
+            if entry.is_empty() {
+                break;
+            }
+            let place = self.place.at_line(line);
+            rest = if entry.starts_with('#') { line_end(entry).1 } else { self.entry(entry, &place, values) };
+            line += entry[..entry.len() - rest.len()].matches('\n').count();
+        }
+    }
+
+    /// Adds the entries of a text with `format: raw`, in which a value is all that follows the `=`.
+    pub fn read_raw(&self, text: &str, values: &mut EnvValues) {
+        let lines = text.lines().map(str::trim_start).zip(1..);
+        for (entry, line) in lines.filter(|(entry, _)| !entry.is_empty() && !entry.starts_with('#')) {
+            let place = self.place.at_line(line);
+            let (name, value) = entry.split_once('=').map_or((entry, None), |(name, value)| (name, Some(value)));
+            if name.is_empty() || name.contains(char::is_whitespace) {
+                self.loading.error(&place, "", WANT_ENTRY);
+            } else {
+                self.insert(name, value.map(str::to_owned).or_else(|| (self.outer)(name)), &place, values);
+            }
+        }
+    }
+
+    fn insert(&self, name: &str, value: Option<String>, place: &FilePlace, values: &mut EnvValues) {
+        if let Some(value) = value
+            && self.loading.charge(place, 1, value.len()).is_some()
+        {
+            values.insert(name.to_owned(), Written { value, place: place.clone(), from_variable: true });
+        }
+    }
+
+    /// Reads the entry at the beginning of a text, and returns the rest.
+    fn entry<'t>(&self, text: &'t str, place: &FilePlace, values: &mut EnvValues) -> &'t str {
+        let text = text.strip_prefix("export").filter(|rest| rest.starts_with([' ', '\t'])).unwrap_or(text);
+        let (name, rest) = text.split_at(text.find(['=', ':', '\n']).unwrap_or(text.len()));
+        let name = name.trim();
+        if name.is_empty() || !name.chars().all(|letter| letter.is_alphanumeric() || "_.-[]".contains(letter)) {
+            self.loading.error(place, "", WANT_ENTRY);
+            return line_end(rest).1;
+        }
+        let Some(rest) = rest.strip_prefix(['=', ':']) else {
+            self.insert(name, (self.outer)(name), place, values);
+            return rest;
+        };
+        let rest = rest.trim_start_matches(|letter: char| letter.is_whitespace() && letter != '\n');
+        let (value, rest) = match rest.chars().next() {
+            Some(quote @ ('"' | '\'')) => {
+                let Some((inside, rest)) = until_quote(&rest[1..], quote) else {
+                    self.loading.error(
+                        place,
+                        "",
+                        format!("found a value that begins with {quote}, want one at its end too"),
+                    );
+                    return "";
+                };
+                (if quote == '"' { self.expand(&unescape(&inside), place, values) } else { Some(inside) }, rest)
+            }
+            _ => {
+                let (value, rest) = line_end(rest);
+                let value = value.split_once(" #").map_or(value, |(value, _)| value);
+                (self.expand(value.trim_end(), place, values), rest)
+            }
+        };
+        self.insert(name, value, place, values);
+        rest
+    }
+
+    fn expand(&self, value: &str, place: &FilePlace, values: &EnvValues) -> Option<String> {
+        const ADVICE: &str = "put the value in single quotes if its $ is a plain letter";
+        let lookup = |name: &str| (self.outer)(name).or_else(|| Some(values.get(name)?.value.clone()));
+        let message = match self.loading.expand(place, value, &lookup)? {
+            Ok(expansion) => {
+                if !expansion.unset.is_empty() {
+                    let message = format!("line {} uses a variable that is not set; {ADVICE}", place.line);
+                    self.loading.warn(place, "", message);
+                }
+                return Some(expansion.text);
+            }
+            Err(TemplateFault::Required { .. }) => "the value requires a variable that is not set".to_owned(),
+            Err(TemplateFault::Malformed) => format!("found a ${{ that begins no variable; {ADVICE}"),
+            Err(fault) => fault.message(),
+        };
+        self.loading.error(place, "", message);
+        None
+    }
+}
+
+fn line_end(text: &str) -> (&str, &str) {
+    text.split_at(text.find('\n').unwrap_or(text.len()))
+}
+
+/// Splits a text at the first quote without a backslash. The other quotes lose their backslashes.
+fn until_quote(text: &str, quote: char) -> Option<(String, &str)> {
+    let (mut inside, mut letters) = (String::new(), text.chars());
+    loop {
+        match letters.next()? {
+            '\\' => match letters.next()? {
+                next if next == quote => inside.push(quote),
+                next => inside.extend(['\\', next]),
+            },
+            letter if letter == quote => return Some((inside, letters.as_str())),
+            letter => inside.push(letter),
+        }
+    }
+}
+
+/// Replaces the escapes of a value in double quotes. The result is a template, so a plain `$` is `$$`.
+fn unescape(mut rest: &str) -> String {
+    let mut text = String::new();
+    while let Some((before, after)) = rest.split_once('\\') {
+        text.push_str(before);
+        let octal = after.strip_prefix('0').and_then(|digits| u8::from_str_radix(digits.get(..3)?, 8).ok());
+        if let Some(code) = octal.filter(|code| *code > 0) {
+            text.push(char::from(code));
+            rest = &after[4..];
+            continue;
+        }
+        let (meaning, length) = match after.bytes().next() {
+            Some(b'a') => ("\x07", 1),
+            Some(b'b') => ("\x08", 1),
+            Some(b'f') => ("\x0c", 1),
+            Some(b'n') => ("\n", 1),
+            Some(b'r') => ("\r", 1),
+            Some(b't') => ("\t", 1),
+            Some(b'v') => ("\x0b", 1),
+            Some(b'$') => ("$$", 1),
+            Some(b'\\') => ("\\", 1),
+            _ => ("\\", 0),
+        };
+        text.push_str(meaning);
+        rest = &after[length..];
+    }
+    text + rest
+}

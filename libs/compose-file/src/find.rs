@@ -1,0 +1,147 @@
+//! Finds the files, the directory, the variables and the name of a project.
+
+use std::{
+    io::ErrorKind,
+    path::{Path, PathBuf},
+};
+
+use crate::{
+    env_file::{EnvFile, EnvValues},
+    inputs::ComposeOptions,
+    loading::{Loading, PROJECT_NAME_VARIABLE, ProjectVariables, read_fault},
+    problem::{FilePlace, quoted},
+    syntax::paths::absolute,
+    tree::YamlNode,
+};
+
+/// The names of a project's file, the best one first.
+const FILE_NAMES: [&str; 4] = ["compose.yaml", "compose.yml", "docker-compose.yml", "docker-compose.yaml"];
+const OVERRIDE_NAMES: [&str; 4] =
+    ["compose.override.yml", "compose.override.yaml", "docker-compose.override.yml", "docker-compose.override.yaml"];
+
+/// The files of a project, with their surroundings.
+pub(crate) struct ProjectFiles {
+    pub files: Vec<PathBuf>,
+    pub directory: PathBuf,
+    pub variables: ProjectVariables,
+}
+
+/// `files` is empty if there is none. The `.env` of the working directory can name the files, so it is read first.
+pub(crate) fn find_project(loading: &Loading, options: &ComposeOptions) -> ProjectFiles {
+    let here = loading.working_directory;
+    let mut files: Vec<PathBuf> = options.files.iter().map(|file| file_path(here, file)).collect();
+    let first_directory = directory_of(options, &files);
+    let mut variables = ProjectVariables::default();
+    let mut env_files: Vec<PathBuf> = options.env_files.iter().map(|file| absolute(here, file)).collect();
+    if env_files.is_empty() {
+        let listed = loading.inputs.variable("COMPOSE_ENV_FILES").unwrap_or_default();
+        env_files.extend(listed.split(',').filter(|file| !file.is_empty()).map(|file| absolute(here, file)));
+    }
+    let is_disabled = loading.inputs.variable("COMPOSE_DISABLE_ENV_FILE");
+    let uses_default = env_files.is_empty() && !matches!(is_disabled.as_deref(), Some("1" | "true" | "True" | "TRUE"));
+    add_variables(loading, &mut variables, &env_files, uses_default.then_some(&first_directory));
+
+    if files.is_empty() {
+        let setting = |name| loading.variable(&variables, name).filter(|value| !value.is_empty());
+        let separator = setting("COMPOSE_PATH_SEPARATOR").unwrap_or_else(|| ":".to_owned());
+        files = match setting("COMPOSE_FILE") {
+            Some(listed) => listed.split(&separator).map(|file| file_path(here, Path::new(file))).collect(),
+            None => default_files(loading, &first_directory),
+        };
+    }
+    let directory = directory_of(options, &files);
+    if uses_default && directory != first_directory {
+        add_variables(loading, &mut variables, &[], Some(&directory));
+    }
+    ProjectFiles { files, directory, variables }
+}
+
+fn file_path(directory: &Path, file: &Path) -> PathBuf {
+    if file == Path::new("-") { file.to_owned() } else { absolute(directory, file) }
+}
+
+fn directory_of(options: &ComposeOptions, files: &[PathBuf]) -> PathBuf {
+    let of_file = files.iter().find(|file| file.is_absolute()).and_then(|file| file.parent());
+    absolute(&options.working_directory, options.project_directory.as_deref().or(of_file).unwrap_or(Path::new(".")))
+}
+
+/// Adds the variables of `files`, or of the `.env` that `directory` may have. A later file has priority over an earlier
+/// one, but not over the variables that are known already.
+pub(crate) fn add_variables(
+    loading: &Loading,
+    variables: &mut ProjectVariables,
+    files: &[PathBuf],
+    directory: Option<&PathBuf>,
+) {
+    let mut values = EnvValues::new();
+    let default = directory.map(|directory| directory.join(".env"));
+    for path in files.iter().chain(&default) {
+        let place = loading.place_of(path);
+        match loading.read_text(path) {
+            Ok(text) => {
+                let file = EnvFile { loading, place, outer: &|name| loading.variable(variables, name) };
+                file.read(&text.unwrap_or_default(), &mut values);
+            }
+            // Python's virtual environments are often directories with the name `.env`.
+            Err(error)
+                if default.is_some() && matches!(error.kind(), ErrorKind::NotFound | ErrorKind::IsADirectory) => {}
+            Err(error) => loading.error(&place, "", format!("cannot read the file: {}", read_fault(&error))),
+        }
+    }
+    for (name, written) in values {
+        variables.of_files.entry(name).or_insert(written.value);
+    }
+}
+
+fn default_files(loading: &Loading, start: &Path) -> Vec<PathBuf> {
+    let found = start.ancestors().find_map(|directory| {
+        let file = first_existing(loading, directory, FILE_NAMES)?;
+        Some([file].into_iter().chain(first_existing(loading, directory, OVERRIDE_NAMES)).collect())
+    });
+    found.unwrap_or_default()
+}
+
+fn first_existing(loading: &Loading, directory: &Path, names: [&str; 4]) -> Option<PathBuf> {
+    let exists = |path: &PathBuf| !loading.inputs.read(path).is_err_and(|error| error.kind() == ErrorKind::NotFound);
+    let mut paths = names.into_iter().map(|name| directory.join(name)).filter(exists);
+    let first = paths.next()?;
+    for other in paths {
+        let message = format!("this file is not read, because {} exists", loading.place_of(&first));
+        loading.warn(&loading.place_of(&other), "", message);
+    }
+    Some(first)
+}
+
+/// The name that the command line or a variable gives.
+pub(crate) fn given_name(loading: &Loading, options: &ComposeOptions, variables: &ProjectVariables) -> Option<String> {
+    let (name, key, found) = match options.project_name.clone().filter(|name| !name.is_empty()) {
+        Some(name) => (name.clone(), "--project-name", quoted(&name)),
+        None => {
+            let name = loading.variable(variables, PROJECT_NAME_VARIABLE).filter(|name| !name.is_empty())?;
+            (name, PROJECT_NAME_VARIABLE, "another name".to_owned())
+        }
+    };
+    if name != normal_name(&name) {
+        let message = format!("found {found}, want lower-case letters, digits, - and _, and a letter or digit first");
+        loading.error(&FilePlace::default(), key, message);
+    }
+    Some(name)
+}
+
+/// The value of the key `name`, or else the name of the directory, without the letters that a name cannot have.
+pub(crate) fn implied_name(loading: &Loading, key: Option<&YamlNode>, directory: &Path) -> String {
+    let written = key.and_then(YamlNode::text).map(normal_name).filter(|name| !name.is_empty());
+    let name = written.unwrap_or_else(|| normal_name(&directory.file_name().unwrap_or_default().to_string_lossy()));
+    if name.is_empty() {
+        let message =
+            "the directory's name has no letter from a to z and no digit, want the key name or --project-name";
+        loading.error(&loading.place_of(directory), "", message);
+    }
+    name
+}
+
+fn normal_name(text: &str) -> String {
+    let mut name = text.to_lowercase();
+    name.retain(|letter| letter.is_ascii_alphanumeric() || "_-".contains(letter));
+    name.trim_start_matches(['_', '-']).to_owned()
+}

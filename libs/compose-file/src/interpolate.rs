@@ -1,0 +1,46 @@
+//! Replaces the variables in all values of a tree. Keys stay as they are, and a value stays one text whatever the
+//! variable contains.
+
+use crate::{
+    loading::Loading,
+    tree::{YamlNode, YamlValue},
+};
+
+/// `path` has the keys that lead to the node. A value with a fault becomes null, so that it gets no second error.
+pub(crate) fn interpolate<'t>(loading: &Loading, node: &'t mut YamlNode, path: &mut Vec<&'t str>) {
+    if node.text().is_some_and(|text| text.contains('$')) {
+        return interpolate_text(loading, node, path);
+    }
+    match &mut node.value {
+        YamlValue::List(items) => items.iter_mut().for_each(|item| interpolate(loading, item, path)),
+        YamlValue::Map(map) => {
+            for (key, child) in map {
+                path.push(key);
+                interpolate(loading, child, path);
+                path.pop();
+            }
+        }
+        _ => {}
+    }
+}
+
+fn interpolate_text(loading: &Loading, node: &mut YamlNode, path: &[&str]) {
+    let place = node.place();
+    // A key below the first levels of an extension can be long, and adds nothing to the line.
+    let key = path[..path.len().min(6)].join(".");
+    let lookup = |name: &str| loading.variable(&node.origin.variables, name);
+    match loading.expand(&place, node.text().unwrap_or_default(), &lookup) {
+        Some(Ok(expansion)) => {
+            for name in expansion.unset {
+                loading.warn(&place, &key, format!("the variable {name} is not set, so it counts as empty"));
+            }
+            node.variable = expansion.variable.map(Into::into);
+            node.value = YamlValue::Text(expansion.text);
+        }
+        Some(Err(fault)) => {
+            loading.error(&place, &key, fault.message());
+            node.value = YamlValue::Null;
+        }
+        None => {}
+    }
+}

@@ -1,0 +1,198 @@
+//! The state of one load: its inputs, the problems so far, and what is left of its limits.
+
+use std::{
+    cell::{Cell, RefCell},
+    collections::{BTreeMap, BTreeSet},
+    io,
+    path::Path,
+    sync::Arc,
+};
+
+use crate::{
+    inputs::{ComposeInputs, MAX_FILE_BYTES},
+    problem::{ComposeProblem, ComposeProblems, FilePlace},
+    syntax::{
+        encoding,
+        template::{self, Expansion, TemplateFault},
+    },
+};
+
+/// The values of all files together. Each copy by an alias or `extends` counts, and so does each port of a range. A
+/// published project with 70 services has about 10,000.
+const MAX_VALUES: usize = 500_000;
+/// The text of all files and values together, counted in the same way.
+const MAX_TEXT_BYTES: usize = 64 << 20;
+/// A file costs as much as this many values, so that a project reads at most 10,000 files.
+const VALUES_PER_FILE: usize = 50;
+/// More errors or warnings than these help nobody.
+const MAX_PROBLEMS: usize = 1000;
+
+pub(crate) const PROJECT_NAME_VARIABLE: &str = "COMPOSE_PROJECT_NAME";
+
+/// The variables that do not come from the process's environment.
+#[derive(Debug, Clone, Default)]
+pub(crate) struct ProjectVariables {
+    /// The values of `.env`. The process's environment has priority.
+    pub of_files: BTreeMap<String, String>,
+    /// The project's name, as soon as it is known.
+    pub project_name: Option<String>,
+}
+
+pub(crate) struct Loading<'a> {
+    pub inputs: &'a dyn ComposeInputs,
+    pub working_directory: &'a Path,
+    errors: RefCell<BTreeSet<ComposeProblem>>,
+    warnings: RefCell<BTreeSet<ComposeProblem>>,
+    /// Likely causes of errors. They appear only if there is an error.
+    suspicions: RefCell<BTreeSet<ComposeProblem>>,
+    used: Cell<(usize, usize)>,
+}
+
+impl<'a> Loading<'a> {
+    pub fn new(inputs: &'a dyn ComposeInputs, working_directory: &'a Path) -> Self {
+        let (errors, warnings, suspicions, used) = Default::default();
+        Self { inputs, working_directory, errors, warnings, suspicions, used }
+    }
+
+    pub fn error(&self, place: &FilePlace, key: &str, message: impl Into<String>) {
+        // After a limit was reached, values are missing, and further errors would mislead.
+        if !self.is_exhausted() {
+            add(&self.errors, place, key, message.into());
+        }
+    }
+
+    pub fn warn(&self, place: &FilePlace, key: &str, message: impl Into<String>) {
+        add(&self.warnings, place, key, message.into());
+    }
+
+    pub fn suspect(&self, place: &FilePlace, message: String) {
+        add(&self.suspicions, place, "", message);
+    }
+
+    pub fn has_errors(&self) -> bool {
+        !self.errors.borrow().is_empty()
+    }
+
+    pub fn is_exhausted(&self) -> bool {
+        let (values, bytes) = self.used.get();
+        values > MAX_VALUES || bytes > MAX_TEXT_BYTES
+    }
+
+    /// Counts values and their text before they are made. `None` if the project is too large.
+    pub fn charge(&self, place: &FilePlace, values: usize, bytes: usize) -> Option<()> {
+        if self.is_exhausted() {
+            return None;
+        }
+        let used = self.used.get();
+        self.used.set((used.0 + values, used.1 + bytes));
+        if !self.is_exhausted() {
+            return Some(());
+        }
+        let message = format!(
+            "the project has more than {MAX_VALUES} values or {} MiB of text, with all copies by aliases, extends, \
+             include, variables and ranges of ports",
+            MAX_TEXT_BYTES >> 20
+        );
+        self.errors.borrow_mut().insert(ComposeProblem::new(place, "", message));
+        None
+    }
+
+    /// Runs work whose values are dropped at its end, and gives back what it has used of the limits.
+    pub fn without_charge(&self, work: impl FnOnce()) {
+        let before = self.used.get();
+        work();
+        if !self.is_exhausted() {
+            self.used.set(before);
+        }
+    }
+
+    pub fn variable(&self, variables: &ProjectVariables, name: &str) -> Option<String> {
+        let project_name = variables.project_name.as_ref().filter(|_| name == PROJECT_NAME_VARIABLE);
+        project_name.cloned().or_else(|| self.inputs.variable(name)).or_else(|| variables.of_files.get(name).cloned())
+    }
+
+    /// Replaces the variables of a text, and counts their values, also if the text has a fault. `None` if the project
+    /// is too large.
+    pub fn expand(
+        &self,
+        place: &FilePlace,
+        text: &str,
+        lookup: &dyn Fn(&str) -> Option<String>,
+    ) -> Option<Result<Expansion, TemplateFault>> {
+        let expansion = template::expand(text, &|name| {
+            self.charge(place, 0, 0)?;
+            lookup(name).filter(|value| self.charge(place, 0, value.len()).is_some())
+        });
+        (!self.is_exhausted()).then_some(expansion)
+    }
+
+    /// The place of a whole file.
+    pub fn place_of(&self, path: &Path) -> FilePlace {
+        let short = path.strip_prefix(self.working_directory).ok().filter(|short| *short != Path::new(""));
+        let name =
+            if path == Path::new("-") { "standard input".into() } else { short.unwrap_or(path).to_string_lossy() };
+        FilePlace { file: Arc::from(name), line: 0 }
+    }
+
+    /// Reads a text file. The caller reports an error, because it knows who names the file. A file that is no text gets
+    /// its error here, and gives `None`.
+    pub fn read_text(&self, path: &Path) -> io::Result<Option<String>> {
+        if self.is_exhausted() {
+            return Ok(None);
+        }
+        let (bytes, place) = (self.inputs.read(path)?, self.place_of(path));
+        if bytes.len() > MAX_FILE_BYTES {
+            self.error(&place, "", format!("the file is larger than {} MiB", MAX_FILE_BYTES >> 20));
+        }
+        if self.charge(&place, VALUES_PER_FILE, bytes.len()).is_none() || bytes.len() > MAX_FILE_BYTES {
+            return Ok(None);
+        }
+        let (line, found) = match encoding::decode_text(&bytes) {
+            Err(fault) => (fault.line, format!("bytes that are not {}", fault.encoding)),
+            Ok(text) => match text.split_once('\0') {
+                Some((before, _)) => (before.split('\n').count(), "a zero byte".to_owned()),
+                None => return Ok(Some(encoding::with_plain_lines(&text))),
+            },
+        };
+        self.error(&place.at_line(line), "", format!("found {found}, want text: save the file as UTF-8"));
+        Ok(None)
+    }
+
+    /// The result with the warnings, or all errors. A warning with the same words appears once.
+    pub fn finish<T>(self, result: Option<T>) -> Result<(T, Vec<ComposeProblem>), ComposeProblems> {
+        let (errors, warnings) = (self.errors.into_inner(), self.warnings.into_inner());
+        if let Some(result) = result.filter(|_| errors.is_empty()) {
+            let mut seen = BTreeSet::new();
+            return Ok((result, warnings.into_iter().filter(|warning| seen.insert(warning.message.clone())).collect()));
+        }
+        let mut problems: Vec<_> = errors.into_iter().chain(self.suspicions.into_inner()).collect();
+        problems.sort();
+        // A variable without a value often is the cause of an error in its line.
+        for problem in &mut problems {
+            if let Some(warning) = warnings.iter().find(|warning| warning.place == problem.place) {
+                problem.message = format!("{} ({})", problem.message, warning.message);
+            }
+        }
+        if problems.len() >= MAX_PROBLEMS {
+            let message = format!("the search ended after {MAX_PROBLEMS} problems");
+            problems.push(ComposeProblem::new(&FilePlace::default(), "", message));
+        }
+        Err(ComposeProblems(problems))
+    }
+}
+
+fn add(problems: &RefCell<BTreeSet<ComposeProblem>>, place: &FilePlace, key: &str, message: String) {
+    let mut problems = problems.borrow_mut();
+    if problems.len() < MAX_PROBLEMS {
+        problems.insert(ComposeProblem::new(place, key, message));
+    }
+}
+
+/// The reason why a file cannot be read, without the system's number.
+pub(crate) fn read_fault(error: &io::Error) -> String {
+    match error.kind() {
+        io::ErrorKind::NotFound => "it does not exist".to_owned(),
+        io::ErrorKind::IsADirectory => "it is a directory".to_owned(),
+        _ => error.to_string(),
+    }
+}

@@ -1,0 +1,333 @@
+//! Reads single values and maps of keys. The keys that the code asks for are the known keys, so no schema lists them.
+
+use std::{
+    cell::{Cell, RefCell},
+    collections::{BTreeMap, BTreeSet, btree_map::Entry},
+    path::PathBuf,
+    str::FromStr,
+    time::Duration,
+};
+
+use crate::{
+    loading::Loading,
+    model::{LooseValue, UntypedKey, Written},
+    problem::{quoted, suggestion},
+    syntax::{amounts, paths},
+    tree::{YamlNode, YamlValue},
+};
+
+/// A service or another entry that collects its untyped keys.
+pub(crate) struct KeyOwner<'a> {
+    pub loading: &'a Loading<'a>,
+    allowed: &'static [&'static str],
+    untyped: RefCell<Vec<UntypedKey>>,
+}
+
+impl<'a> KeyOwner<'a> {
+    pub fn new(loading: &'a Loading<'a>, allowed: &'static [&'static str]) -> Self {
+        Self { loading, allowed, untyped: RefCell::default() }
+    }
+
+    pub fn reader(&'a self, node: &'a YamlNode, key: &str) -> FieldReader<'a> {
+        FieldReader { owner: self, node, key: key.to_owned(), prefix: String::new() }
+    }
+
+    pub fn keep(&self, key: &str, value: Written<LooseValue>) {
+        self.untyped.borrow_mut().push(UntypedKey { key: key.to_owned(), value });
+    }
+}
+
+/// One value. A method that returns `None` has reported an error, unless its comment says otherwise.
+#[derive(Clone)]
+pub(crate) struct FieldReader<'a> {
+    pub owner: &'a KeyOwner<'a>,
+    pub node: &'a YamlNode,
+    /// The whole path, for messages.
+    pub key: String,
+    /// The path as [`UntypedKey::key`] has it, with a point at its end.
+    prefix: String,
+}
+
+impl<'a> FieldReader<'a> {
+    pub fn fail<T>(&self, message: impl Into<String>) -> Option<T> {
+        self.owner.loading.error(&self.node.place(), &self.key, message);
+        None
+    }
+
+    pub fn wrong<T>(&self, want: &str) -> Option<T> {
+        self.fail(format!("found {}, want {want}", self.node.shown()))
+    }
+
+    pub fn warn(&self, message: String) {
+        self.owner.loading.warn(&self.node.place(), &self.key, message);
+    }
+
+    /// The value of a variable, as the file of this value sees it.
+    pub fn variable(&self, name: &str) -> Option<Written<String>> {
+        let (loading, place) = (self.owner.loading, self.node.place());
+        loading.charge(&place, 0, 0)?;
+        let value = loading.variable(&self.node.origin.variables, name)?;
+        loading.charge(&place, 0, value.len())?;
+        Some(Written { value, place, from_variable: true })
+    }
+
+    pub fn parsed<T>(&self, want: &str, parse: impl FnOnce(&str) -> Option<T>) -> Option<T> {
+        self.node.text().and_then(parse).or_else(|| self.wrong(want))
+    }
+
+    /// As `parsed`, for a parser whose error says what would be right.
+    pub fn checked<T>(&self, parse: impl FnOnce(&str) -> Result<T, &'static str>) -> Option<T> {
+        parse(&self.text()?).map_or_else(|want| self.wrong(want), Some)
+    }
+
+    pub fn text(&self) -> Option<String> {
+        self.parsed("a text", |text| Some(text.to_owned()))
+    }
+
+    /// An empty text gives `None` without an error, because `user: ${UNSET}` means no user.
+    pub fn filled(&self) -> Option<String> {
+        self.text().filter(|text| !text.is_empty())
+    }
+
+    pub fn one_of(&self, choices: &[&str]) -> Option<String> {
+        self.parsed(&format!("one of {}", choices.join(", ")), |text| choices.contains(&text).then(|| text.to_owned()))
+    }
+
+    pub fn flag(&self) -> Option<bool> {
+        self.parsed("true or false", flag_of)
+    }
+
+    pub fn count(&self) -> Option<u32> {
+        self.number("a whole number from 0")
+    }
+
+    pub fn number<T: FromStr>(&self, want: &str) -> Option<T> {
+        self.parsed(want, |text| text.parse().ok())
+    }
+
+    pub fn duration(&self) -> Option<Duration> {
+        self.parsed("a duration with a unit, such as 30s or 1m30s", amounts::duration)
+    }
+
+    pub fn bytes(&self) -> Option<u64> {
+        self.parsed("a size such as 512m or 2g", amounts::bytes)
+    }
+
+    /// Permissions of a file. YAML has already read an unquoted 0440 as octal.
+    pub fn mode(&self) -> Option<u32> {
+        let radix = if matches!(self.node.value, YamlValue::Number { .. }) { 10 } else { 8 };
+        self.parsed("permissions such as 0440", |text| {
+            u32::from_str_radix(text.trim_start_matches("0o"), radix).ok().filter(|mode| *mode <= 0o7777)
+        })
+    }
+
+    pub fn path(&self) -> Option<PathBuf> {
+        self.path_of(&self.parsed("a path", |text| (!text.is_empty()).then(|| text.to_owned()))?)
+    }
+
+    /// Makes a path of the user's machine absolute.
+    pub fn path_of(&self, text: &str) -> Option<PathBuf> {
+        let directory = &self.node.origin.directory;
+        let Some(rest) = text.strip_prefix('~') else { return Some(paths::absolute(directory, text)) };
+        match self.owner.loading.inputs.variable("HOME") {
+            Some(home) => Some(paths::absolute(directory, format!("{home}/{rest}"))),
+            None => self.fail("found a path that begins with ~, but the variable HOME is not set"),
+        }
+    }
+
+    /// The items of a list, except empty ones.
+    pub fn items(&self) -> Vec<Self> {
+        match &self.node.value {
+            YamlValue::Null => Vec::new(),
+            YamlValue::List(items) => {
+                items.iter().filter(|item| !item.is_null()).map(|node| Self { node, ..self.clone() }).collect()
+            }
+            // A text in this place can be a password, so the message does not show it.
+            _ => self.fail("want a list, with a dash before each item").unwrap_or_default(),
+        }
+    }
+
+    pub fn one_or_more(&self) -> Vec<Self> {
+        if self.node.text().is_some() { vec![self.clone()] } else { self.items() }
+    }
+
+    /// The entries of a map whose keys are the user's names.
+    pub fn entries(&self) -> Vec<(&'a str, Self)> {
+        match &self.node.value {
+            YamlValue::Null => Vec::new(),
+            YamlValue::Map(map) => map.iter().map(|(name, node)| (name.as_str(), self.entry(name, node))).collect(),
+            _ => self.fail("want a map, with lines such as NAME: value").unwrap_or_default(),
+        }
+    }
+
+    fn entry(&self, name: &str, node: &'a YamlNode) -> Self {
+        // The name in a list of `NAME=value` can come from a variable.
+        let is_hidden = node.variable.is_some() && (node.is_null() || node.map().is_some());
+        let key = match (self.key.as_str(), is_hidden) {
+            (key, true) => key.to_owned(),
+            ("", _) => name.to_owned(),
+            (key, _) => format!("{key}.{name}"),
+        };
+        Self { owner: self.owner, node, key, prefix: self.prefix.clone() }
+    }
+
+    /// Reads a map with fixed keys. `read` must ask for all keys before it gives up, or they count as unknown.
+    pub fn fields<T>(&self, read: impl FnOnce(&MapReader<'a>) -> Option<T>) -> Option<T> {
+        if self.node.map().is_none() && !self.node.is_null() {
+            return self.wrong("a map of keys");
+        }
+        let fields = MapReader { field: self.clone(), asked: RefCell::default(), is_checked: Cell::new(false) };
+        let result = read(&fields);
+        fields.check_other_keys();
+        result
+    }
+}
+
+fn flag_of(text: &str) -> Option<bool> {
+    match text.to_ascii_lowercase().as_str() {
+        "true" | "yes" | "y" | "on" => Some(true),
+        "false" | "no" | "n" | "off" => Some(false),
+        _ => None,
+    }
+}
+
+/// A map with fixed keys. A key without a value counts as missing.
+pub(crate) struct MapReader<'a> {
+    pub field: FieldReader<'a>,
+    asked: RefCell<Vec<&'static str>>,
+    is_checked: Cell<bool>,
+}
+
+/// A function that reads one value.
+type ReadValue<'r, 'a, T> = &'r dyn Fn(&FieldReader<'a>) -> Option<T>;
+
+impl<'a> MapReader<'a> {
+    pub fn get(&self, key: &'static str) -> Option<FieldReader<'a>> {
+        self.asked.borrow_mut().push(key);
+        let node = self.field.node.get(key).filter(|node| !node.is_null())?;
+        Some(FieldReader { prefix: format!("{}{key}.", self.field.prefix), ..self.field.entry(key, node) })
+    }
+
+    pub fn required(&self, key: &'static str) -> Option<FieldReader<'a>> {
+        self.get(key).or_else(|| self.field.fail(format!("want the key {key}")))
+    }
+
+    pub fn value<T>(&self, key: &'static str, read: ReadValue<'_, 'a, T>) -> Option<T> {
+        read(&self.get(key)?)
+    }
+
+    pub fn written<T>(&self, key: &'static str, read: ReadValue<'_, 'a, T>) -> Option<Written<T>> {
+        let field = self.get(key)?;
+        Some(field.node.written(read(&field)?))
+    }
+
+    pub fn text(&self, key: &'static str) -> Option<Written<String>> {
+        self.written(key, &FieldReader::filled)
+    }
+
+    pub fn is_set(&self, key: &'static str) -> bool {
+        self.value(key, &FieldReader::flag).unwrap_or(false)
+    }
+
+    pub fn items(&self, key: &'static str) -> Vec<FieldReader<'a>> {
+        self.get(key).map(|field| field.items()).unwrap_or_default()
+    }
+
+    pub fn entries(&self, key: &'static str) -> Vec<(&'a str, FieldReader<'a>)> {
+        self.get(key).map(|field| field.entries()).unwrap_or_default()
+    }
+
+    pub fn list<T>(&self, key: &'static str, read: ReadValue<'_, 'a, T>) -> Vec<Written<T>> {
+        self.items(key).iter().filter_map(|item| Some(item.node.written(read(item)?))).collect()
+    }
+
+    /// A list in which each text appears once.
+    pub fn texts(&self, key: &'static str) -> Vec<Written<String>> {
+        last_of_each(self.list(key, &FieldReader::filled), Clone::clone)
+    }
+
+    pub fn plain_texts(&self, key: &'static str) -> Vec<String> {
+        self.texts(key).into_iter().map(|text| text.value).collect()
+    }
+
+    /// A map of texts. A name without a value has an empty one.
+    pub fn pairs(&self, key: &'static str) -> BTreeMap<String, Written<String>> {
+        let pairs = self.entries(key).into_iter().filter_map(|(name, field)| {
+            let text = if field.node.is_null() { String::new() } else { field.text()? };
+            Some((name.to_owned(), field.node.written(text)))
+        });
+        pairs.collect()
+    }
+
+    /// Reads the map of a key, if there is one.
+    pub fn nested<T>(&self, key: &'static str, read: impl FnOnce(&Self) -> T) -> Option<T> {
+        self.get(key)?.fields(|fields| Some(read(fields)))
+    }
+
+    /// The value of `x-minipod`.
+    pub fn minipod(&self) -> Option<Written<LooseValue>> {
+        Some(self.get("x-minipod")?.node.loose())
+    }
+
+    /// Ends the reading of the owner's own map, and returns the untyped keys of all its levels.
+    pub fn untyped(&self) -> Vec<UntypedKey> {
+        self.check_other_keys();
+        let mut untyped = self.field.owner.untyped.take();
+        untyped.sort_by_key(|untyped| untyped.value.place.clone());
+        untyped
+    }
+
+    fn check_other_keys(&self) {
+        if self.is_checked.replace(true) {
+            return;
+        }
+        let (asked, field) = (self.asked.borrow(), &self.field);
+        let allowed = field.owner.allowed.iter().filter_map(|key| key.strip_prefix(&field.prefix));
+        let untyped = allowed.filter(|key| !key.contains('.'));
+        for (key, node) in field.node.map().into_iter().flatten().filter(|(key, _)| !asked.contains(&key.as_str())) {
+            if untyped.clone().any(|untyped| untyped == key) {
+                if asks_for_something(node) {
+                    field.owner.keep(&format!("{}{key}", field.prefix), node.loose());
+                }
+            } else if key == "x-minipod" {
+                field.entry(key, node).fail::<()>("want this key only in the project, a service or a volume");
+            } else if !key.starts_with("x-") {
+                let known: BTreeSet<&str> = asked.iter().copied().chain(untyped.clone()).collect();
+                let hint = suggestion(key, known.iter().copied()).unwrap_or_else(|| match known.len() {
+                    ..=12 => format!(", want one of {}", Vec::from_iter(known).join(", ")),
+                    _ => "; check its indentation, or begin a key of your own with x-".to_owned(),
+                });
+                field.owner.loading.error(
+                    &node.place(),
+                    &field.key,
+                    format!("found the unknown key {}{hint}", quoted(key)),
+                );
+            }
+        }
+    }
+}
+
+fn asks_for_something(node: &YamlNode) -> bool {
+    match &node.value {
+        YamlValue::Null => false,
+        YamlValue::Text(text) => !matches!(text.as_str(), "" | "false"),
+        YamlValue::Number { .. } => true,
+        YamlValue::List(items) => !items.is_empty(),
+        YamlValue::Map(map) => !map.is_empty(),
+    }
+}
+
+/// Of the items with the same identity, the last one stays, at the position of the first one.
+pub(crate) fn last_of_each<T, K: Ord>(items: Vec<Written<T>>, identity: fn(&T) -> K) -> Vec<Written<T>> {
+    let (mut kept, mut positions) = (Vec::new(), BTreeMap::new());
+    for item in items {
+        match positions.entry(identity(&item.value)) {
+            Entry::Occupied(position) => kept[*position.get()] = item,
+            Entry::Vacant(position) => {
+                position.insert(kept.len());
+                kept.push(item);
+            }
+        }
+    }
+    kept
+}

@@ -1,0 +1,203 @@
+//! Reads the top level of a project, and chooses the active services.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use super::{
+    checks::{self, EntryReference},
+    field::{FieldReader, KeyOwner, MapReader},
+    service::read_service,
+};
+use crate::{
+    inputs::ComposeOptions,
+    loading::Loading,
+    model::{
+        ComposeContent, ComposeNetwork, ComposeProject, ComposeVolume, ContentSource, UNTYPED_SERVICE_KEYS, Written,
+    },
+    problem::{FilePlace, quoted, suggestion},
+    tree::{YamlNode, YamlValue},
+};
+
+const UNTYPED_NETWORK_KEYS: &[&str] = &["attachable", "driver_opts", "enable_ipv4", "enable_ipv6", "ipam", "labels"];
+const UNTYPED_CONTENT_KEYS: &[&str] = &["driver", "driver_opts", "labels", "template_driver"];
+
+/// Fills all fields of the project except its name, its paths and its warnings.
+pub(crate) fn read_project(loading: &Loading, tree: &YamlNode, options: &ComposeOptions) -> Option<ComposeProject> {
+    let owner = KeyOwner::new(loading, &["models"]);
+    let mut project = owner.reader(tree, "").fields(|fields| {
+        let mut project = ComposeProject { minipod: fields.minipod(), ..ComposeProject::default() };
+        read_services(fields, options, &mut project);
+        let references = checks::references(&project.services);
+        project.volumes = used_entries(fields, "volumes", &[], &references, &|fields, _| volume(fields));
+        project.networks =
+            used_entries(fields, "networks", UNTYPED_NETWORK_KEYS, &references, &|fields, _| network(fields));
+        project.configs = used_entries(fields, "configs", UNTYPED_CONTENT_KEYS, &references, &content);
+        project.secrets = used_entries(fields, "secrets", UNTYPED_CONTENT_KEYS, &references, &content);
+        if references.iter().any(is_default_network) {
+            let implied = ComposeNetwork { place: tree.origin.place.clone(), ..ComposeNetwork::default() };
+            project.networks.entry("default".to_owned()).or_insert(implied);
+        }
+        // The name is known already, `include` is resolved, and `version` has had no meaning for years.
+        fields.text("name");
+        fields.get("include");
+        fields.get("version");
+        project.untyped = fields.untyped();
+        Some(project)
+    })?;
+    checks::check_dependencies(loading, &mut project);
+    checks::check_container_names(loading, &project.services);
+    Some(project)
+}
+
+fn is_default_network(reference: &EntryReference) -> bool {
+    (reference.section, reference.name) == ("networks", "default")
+}
+
+/// The entries of a section whose names are valid.
+fn named_entries<'a>(fields: &MapReader<'a>, section: &'static str) -> Vec<(&'a str, FieldReader<'a>)> {
+    let mut entries = fields.entries(section);
+    entries.retain(|(name, field)| {
+        let is_valid =
+            !name.is_empty() && name.chars().all(|letter| letter.is_ascii_alphanumeric() || "._-".contains(letter));
+        if !is_valid {
+            let message = format!("found the name {}, want letters, digits, ., _ and -", quoted(name));
+            field.owner.loading.error(&field.node.place(), section, message);
+        }
+        is_valid
+    });
+    entries
+}
+
+fn read_services(fields: &MapReader, options: &ComposeOptions, project: &mut ComposeProject) {
+    let loading = fields.field.owner.loading;
+    let entries = named_entries(fields, "services");
+    if entries.is_empty() && !loading.has_errors() {
+        fields.field.fail::<()>("found no service, want the key services with at least one");
+    }
+    let profiles = active_profiles(&fields.field, options, &entries);
+    let is_active =
+        |own: &[String]| own.is_empty() || profiles.contains("*") || own.iter().any(|name| profiles.contains(name));
+    for (name, field) in entries {
+        let owner = KeyOwner::new(loading, UNTYPED_SERVICE_KEYS);
+        let service = owner.reader(field.node, &field.key).fields(|fields| Some(read_service(fields, &is_active)));
+        let service = service.unwrap_or_default();
+        if is_active(&service.profiles) {
+            project.services.insert(name.to_owned(), service);
+        } else {
+            project.inactive_services.push(name.to_owned());
+        }
+    }
+}
+
+fn active_profiles(top: &FieldReader, options: &ComposeOptions, services: &[(&str, FieldReader)]) -> BTreeSet<String> {
+    let mut profiles: BTreeSet<String> = options.profiles.iter().cloned().collect();
+    if let Some(listed) = top.variable("COMPOSE_PROFILES").filter(|_| profiles.is_empty()) {
+        profiles.extend(listed.value.split(',').map(|name| name.trim().to_owned()));
+    }
+    for wanted in &options.services {
+        let Some((_, service)) = services.iter().find(|(name, _)| name == wanted) else {
+            let hint = suggestion(wanted, services.iter().map(|(name, _)| *name)).unwrap_or_default();
+            let message = format!("the project has no service {}{hint}", quoted(wanted));
+            top.owner.loading.error(&FilePlace::default(), "", message);
+            continue;
+        };
+        if let Some(YamlValue::List(own)) = service.node.get("profiles").map(|node| &node.value) {
+            let own: Vec<String> = own.iter().filter_map(YamlNode::text).map(str::to_owned).collect();
+            if !own.iter().any(|name| profiles.contains(name)) {
+                profiles.extend(own);
+            }
+        }
+    }
+    profiles
+}
+
+/// Checks all entries of a section, and returns those that a service uses. `read` learns whether one does.
+fn used_entries<T>(
+    fields: &MapReader,
+    section: &'static str,
+    untyped: &'static [&'static str],
+    references: &[EntryReference],
+    read: &dyn Fn(&MapReader, bool) -> Option<T>,
+) -> BTreeMap<String, T> {
+    let loading = fields.field.owner.loading;
+    let entries: BTreeMap<&str, FieldReader> = named_entries(fields, section).into_iter().collect();
+    let mut used = BTreeSet::new();
+    for reference in references.iter().filter(|reference| reference.section == section) {
+        if !entries.contains_key(reference.name) && !is_default_network(reference) {
+            reference.report_undefined(loading, entries.keys().copied());
+        }
+        used.insert(reference.name);
+    }
+    let mut kept = BTreeMap::new();
+    for (name, field) in entries {
+        let (owner, is_used) = (KeyOwner::new(loading, untyped), used.contains(name));
+        let entry = owner.reader(field.node, &field.key).fields(|fields| read(fields, is_used));
+        kept.extend(entry.filter(|_| is_used).map(|entry| (name.to_owned(), entry)));
+    }
+    kept
+}
+
+/// Reads `name` and `external`. In older files `external` is a map with the name.
+fn name_and_external(fields: &MapReader) -> (Option<Written<String>>, bool) {
+    let name = fields.text("name");
+    if fields.get("external").is_none_or(|external| external.node.map().is_none()) {
+        return (name, fields.is_set("external"));
+    }
+    let older = fields.nested("external", |external| external.text("name")).flatten();
+    if name.as_ref().zip(older.as_ref()).is_some_and(|(name, older)| name.value != older.value) {
+        fields.field.fail::<()>("name and external.name differ, want only name");
+    }
+    (name.or(older), true)
+}
+
+fn volume(fields: &MapReader) -> Option<ComposeVolume> {
+    let (name, external) = name_and_external(fields);
+    let (driver, driver_opts, labels) = (fields.text("driver"), fields.pairs("driver_opts"), fields.pairs("labels"));
+    if external && (driver.is_some() || !driver_opts.is_empty() || !labels.is_empty()) {
+        fields.field.fail::<()>("an external volume exists already, want no driver, driver_opts or labels");
+    }
+    Some(ComposeVolume {
+        place: fields.field.node.place(),
+        name,
+        external,
+        driver,
+        driver_opts,
+        labels,
+        minipod: fields.minipod(),
+    })
+}
+
+fn network(fields: &MapReader) -> Option<ComposeNetwork> {
+    let (name, external) = name_and_external(fields);
+    let (internal, driver) = (fields.is_set("internal"), fields.text("driver"));
+    Some(ComposeNetwork {
+        place: fields.field.node.place(),
+        name,
+        external,
+        internal,
+        driver,
+        untyped: fields.untyped(),
+    })
+}
+
+/// Reads a config or a secret. Its variable must be set only if a service uses it.
+fn content(fields: &MapReader, is_used: bool) -> Option<ComposeContent> {
+    let (node, (name, external)) = (fields.field.node, name_and_external(fields));
+    let source = match (fields.get("file"), fields.get("content"), fields.get("environment")) {
+        _ if external => node.written(ContentSource::External),
+        (None, None, None) if node.get("driver").is_some() => node.written(ContentSource::External),
+        (Some(file), None, None) => file.node.written(ContentSource::File(file.path()?)),
+        (None, Some(text), None) => text.node.written(ContentSource::Text(text.text()?)),
+        (None, None, Some(_)) if !is_used => return None,
+        (None, None, Some(variable)) => {
+            let Written { value, place, from_variable } = variable.variable(&variable.text()?).or_else(|| {
+                variable.fail(format!(
+                    "the variable {} needs a value, in the environment or in .env",
+                    variable.node.shown()
+                ))
+            })?;
+            Written { value: ContentSource::Text(value), place, from_variable }
+        }
+        _ => return fields.field.fail("want exactly one of the keys file, content, environment and external"),
+    };
+    Some(ComposeContent { place: node.place(), name, source, untyped: fields.untyped() })
+}

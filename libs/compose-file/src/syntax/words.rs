@@ -1,0 +1,56 @@
+//! Splits a command into words. Quotes and backslashes work nearly as in a shell, but no shell runs the command.
+
+/// The words of a command.
+pub(crate) struct SplitCommand {
+    pub words: Vec<String>,
+    /// An operator of shells, such as `&`. Docker Compose ends the command there.
+    pub ended_at: Option<char>,
+}
+
+/// The error says what would be right.
+pub(crate) fn split(text: &str) -> Result<SplitCommand, &'static str> {
+    let mut command = SplitCommand { words: Vec::new(), ended_at: None };
+    let (mut word, mut quote): (Option<String>, Option<char>) = (None, None);
+    // The letter that ends an open `...` or $(...). Such a part stays in one word, with its marks.
+    let mut closer = None;
+    let mut letters = text.chars();
+    while let Some(letter) = letters.next() {
+        match (quote, letter) {
+            (Some(open), _) if open == letter => quote = None,
+            (None | Some('"'), '\\') => {
+                word.get_or_insert_default().push(letters.next().ok_or("a letter after the last backslash")?);
+            }
+            (Some(_), _) => word.get_or_insert_default().push(letter),
+            (None, '"' | '\'') if closer != Some(')') => {
+                quote = Some(letter);
+                word.get_or_insert_default();
+            }
+            (None, _) if closer.is_some() => {
+                closer = closer.filter(|closer| *closer != letter);
+                word.get_or_insert_default().push(letter);
+            }
+            (None, ' ' | '\t' | '\r' | '\n') => command.words.extend(word.take()),
+            (None, ';' | '&' | '|' | '<' | '>') => {
+                // The number in 2>file belongs to the operator.
+                word.take_if(|word| letter == '>' && word.starts_with(|first: char| first.is_ascii_digit()));
+                command.ended_at = Some(letter);
+                break;
+            }
+            (None, _) => {
+                let word = word.get_or_insert_default();
+                closer = match letter {
+                    '`' => Some('`'),
+                    '(' if word.ends_with('$') => Some(')'),
+                    '(' | ')' => return Err("quotes around a word with parentheses"),
+                    _ => None,
+                };
+                word.push(letter);
+            }
+        }
+    }
+    if quote.or(closer).is_some() {
+        return Err("an end for each quote");
+    }
+    command.words.extend(word);
+    Ok(command)
+}

@@ -1,0 +1,157 @@
+//! The tree of a compose file. Each value knows its file, so that it keeps its line, its directory and its variables
+//! through all merges.
+
+use std::{collections::BTreeMap, path::PathBuf, rc::Rc};
+
+use crate::{
+    loading::ProjectVariables,
+    model::{LooseValue, Written},
+    problem::{FilePlace, quoted},
+};
+
+/// How deep lists and maps may be nested, and how long a chain of `extends` or `include` may be.
+pub(crate) const MAX_DEPTH: usize = 64;
+
+/// The surroundings of a file.
+#[derive(Debug)]
+pub(crate) struct FileOrigin {
+    pub place: FilePlace,
+    /// The directory at which the file's relative paths begin.
+    pub directory: PathBuf,
+    pub variables: Rc<ProjectVariables>,
+}
+
+/// The tags that steer a merge.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum MergeTag {
+    Reset,
+    Override,
+}
+
+#[derive(Debug, Clone)]
+pub(crate) struct YamlNode {
+    pub value: YamlValue,
+    pub origin: Rc<FileOrigin>,
+    /// For a value in a map, the line of its key.
+    pub line: usize,
+    pub tag: Option<MergeTag>,
+    /// The first variable whose value is in this text.
+    pub variable: Option<Rc<str>>,
+}
+
+pub(crate) type YamlMap = BTreeMap<String, YamlNode>;
+
+#[derive(Debug, Clone, Default)]
+pub(crate) enum YamlValue {
+    #[default]
+    Null,
+    Text(String),
+    /// An unquoted number. `is_respelled`: the file spells it in another way than `text`.
+    Number {
+        text: String,
+        is_respelled: bool,
+    },
+    List(Vec<YamlNode>),
+    Map(YamlMap),
+}
+
+impl YamlNode {
+    pub fn new(origin: &Rc<FileOrigin>, line: usize, value: YamlValue) -> Self {
+        Self { value, origin: origin.clone(), line, tag: None, variable: None }
+    }
+
+    /// Another value from the same line and the same variable.
+    pub fn with(&self, value: YamlValue) -> Self {
+        Self { variable: self.variable.clone(), ..Self::new(&self.origin, self.line, value) }
+    }
+
+    pub fn place(&self) -> FilePlace {
+        self.origin.place.at_line(self.line)
+    }
+
+    pub fn is_null(&self) -> bool {
+        matches!(self.value, YamlValue::Null)
+    }
+
+    pub fn text(&self) -> Option<&str> {
+        match &self.value {
+            YamlValue::Text(text) | YamlValue::Number { text, .. } => Some(text),
+            _ => None,
+        }
+    }
+
+    pub fn map(&self) -> Option<&YamlMap> {
+        if let YamlValue::Map(map) = &self.value { Some(map) } else { None }
+    }
+
+    pub fn map_mut(&mut self) -> Option<&mut YamlMap> {
+        if let YamlValue::Map(map) = &mut self.value { Some(map) } else { None }
+    }
+
+    pub fn get(&self, key: &str) -> Option<&Self> {
+        self.map()?.get(key)
+    }
+
+    fn children(&self) -> impl Iterator<Item = &Self> {
+        let items = if let YamlValue::List(items) = &self.value { items.as_slice() } else { &[] };
+        items.iter().chain(self.map().into_iter().flat_map(BTreeMap::values))
+    }
+
+    /// The number of values, and the bytes of their keys and texts.
+    pub fn size(&self) -> (usize, usize) {
+        let key_bytes: usize = self.map().into_iter().flat_map(BTreeMap::keys).map(String::len).sum();
+        let own = (1, key_bytes + self.text().map_or(0, str::len));
+        self.children().map(Self::size).fold(own, |sum, size| (sum.0 + size.0, sum.1 + size.1))
+    }
+
+    /// The levels of lists and maps.
+    pub fn height(&self) -> usize {
+        self.children().map(|child| child.height() + 1).max().unwrap_or(0)
+    }
+
+    fn has_variable(&self) -> bool {
+        self.variable.is_some() || self.children().any(Self::has_variable)
+    }
+
+    /// Whether both have the same values, in whichever lines.
+    pub fn means_the_same(&self, other: &Self) -> bool {
+        self.text() == other.text()
+            && self.map().into_iter().flat_map(BTreeMap::keys).eq(other.map().into_iter().flat_map(BTreeMap::keys))
+            && self.children().count() == other.children().count()
+            && self.children().zip(other.children()).all(|(own, other)| own.means_the_same(other))
+    }
+
+    /// The value for a message. It never shows the value of a variable.
+    pub fn shown(&self) -> String {
+        self.part_shown(self.text().unwrap_or_default())
+    }
+
+    /// As `shown`, for a part of the text.
+    pub fn part_shown(&self, part: &str) -> String {
+        match (&self.value, &self.variable) {
+            (YamlValue::Null, _) => "nothing".to_owned(),
+            (YamlValue::List(_), _) => "a list".to_owned(),
+            (YamlValue::Map(_), _) => "a map".to_owned(),
+            (_, Some(variable)) => format!("a value with ${{{variable}}}"),
+            (_, None) => quoted(part),
+        }
+    }
+
+    /// Gives a value the line of this node.
+    pub fn written<T>(&self, value: T) -> Written<T> {
+        Written { value, place: self.place(), from_variable: self.has_variable() }
+    }
+
+    pub fn loose(&self) -> Written<LooseValue> {
+        self.written(match &self.value {
+            YamlValue::Null => LooseValue::Null,
+            YamlValue::Text(text) | YamlValue::Number { text, .. } => LooseValue::Text(text.clone()),
+            YamlValue::List(items) => LooseValue::List(items.iter().map(Self::loose).collect()),
+            YamlValue::Map(map) => {
+                let mut entries: Vec<_> = map.iter().map(|(key, node)| (key.clone(), node.loose())).collect();
+                entries.sort_by_key(|(_, entry)| entry.place.clone());
+                LooseValue::Map(entries)
+            }
+        })
+    }
+}
