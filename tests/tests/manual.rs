@@ -1,4 +1,4 @@
-//! Runs the commands of docs/using.md on a real cluster, as they stand on the page.
+//! Runs the commands of docs/using.md and docs/images.md on a real cluster, as they stand on the pages.
 
 mod backups;
 pub mod shell;
@@ -9,11 +9,10 @@ use minipod_tests::port::free_port;
 
 use shell::Shell;
 
-const MANUAL: &str = include_str!("../../docs/using.md");
+const PAGES: [&str; 2] = [include_str!("../../docs/using.md"), include_str!("../../docs/images.md")];
 
-/// Commands that run elsewhere. `cargo xtask test` builds the images before this test. install/main.rs pulls `nginx`,
-/// because its nodes have a mirror of Docker Hub.
-const NOT_RUN: [&str; 2] = ["cargo xtask images", "minictl image pull nginx"];
+/// Commands that run elsewhere. install/main.rs pulls `nginx`, because its nodes have a mirror of Docker Hub.
+const NOT_RUN: [&str; 1] = ["minictl image pull nginx"];
 
 /// Stands in for `docker save IMAGE`, which needs Docker's daemon. skopeo writes the same format.
 const DOCKER_SAVE: &str = "skopeo --insecure-policy copy --quiet oci-archive:target/images/busybox.oci.tar \
@@ -34,14 +33,17 @@ const BEFORE: [(&str, &str); 5] = [
          minictl wait pod/helloworld --for=condition=Ready",
     ),
     ("attach -it desk", "minictl wait pod/desk --for=condition=Ready --timeout=1m"),
-    ("image ls", "tar -cf root.tar -C deploy examples && minictl image load root.tar --name nginx"),
+    ("image save", "tar -cf root.tar -C deploy examples && minictl image load root.tar --name nginx"),
     // `drain` refuses pods with emptyDir volumes.
     ("drain", "minictl delete pod/helloworld pod/copy --grace-period=1"),
 ];
 
 /// The commands in the page's code blocks, without their comments.
 fn commands() -> impl Iterator<Item = &'static str> {
-    let blocks = MANUAL.split("```\n").skip(1).step_by(2).filter(|block| block.contains("minictl"));
+    let blocks = PAGES
+        .into_iter()
+        .flat_map(|page| page.split("```\n").skip(1).step_by(2))
+        .filter(|block| block.contains("minictl"));
     let lines = blocks.flat_map(str::lines).filter_map(|line| line.split(" #").next()).map(str::trim);
     lines.filter(|line| !NOT_RUN.iter().any(|start| line.starts_with(start)))
 }

@@ -28,6 +28,8 @@ async fn a_whole_cluster_comes_back_on_other_machines() {
     admin.apply(&claim_manifest("bare", "local-path"));
     Keeper::pod(&old, &admin, "bare").await.write(&old, "of the bare pod").await;
     admin.ok("delete pod bare");
+    // All pods of the new cluster run this image, which it has only from the backup.
+    admin.ok(&format!("image load {}", image("busybox").display()));
     admin.ok("backup create --cluster");
     Keeper::of(&old, &shop, "web").await.write(&old, "of the later backup").await;
     shop.ok("backup create");
@@ -131,7 +133,6 @@ async fn join(cluster: &mut Cluster, store: &Path) {
         cluster.local.restart(daemon).expect("started again");
     }
     cluster.until_heard("new").await;
-    admin.ok(&format!("image load --node new {}", image("busybox").display()));
 }
 
 fn launch<'a>(cluster: &'a mut Cluster, daemon: &str) -> &'a mut Launch {

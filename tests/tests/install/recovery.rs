@@ -8,6 +8,8 @@ use crate::unpacked::{self, installed};
 
 const PAGE: &str = include_str!("../../../docs/restore.md");
 const LOAD: &str = "minictl image load images/busybox.oci.tar";
+/// An image of single nodes is in no backup.
+const OWN_IMAGE: &str = "--name minipod.local/own --node one --node two";
 
 #[test]
 fn one_command_recovers_a_cluster() {
@@ -33,15 +35,16 @@ fn one_command_recovers_a_cluster() {
         "{recover} --yes --wait-for two >said 2>&1 &
          until grep -qs 'waiting for node two' said; do kill -0 $! || {{ cat said; exit 1; }}; sleep 0.2; done; kill $!"
     ));
+    new.run("grep 'image minipod.local/busybox:latest restored' said");
 
     // One claim fits only the machine `two`, and has not survived there.
     two.boot();
     two.run("systemctl stop minipod-nodeagent; rm -r /var/lib/minipod/claims/default_erased_*");
     two.run(&format!("minictl join {}", new.run("minictl token create")));
     let failure = new.try_run(&format!("{recover} --yes --wait-for two")).expect_err("an image is missing");
-    assert!(failure.contains("the image minipod.local/busybox is missing on node one"), "{failure}");
+    assert!(failure.contains("the image minipod.local/own is missing on node one"), "{failure}");
     assert!(failure.contains("error: the cluster runs, but"), "{failure}");
-    new.run(&format!("{LOAD}; minictl wait pod/dead --for=condition=Ready --timeout=2m"));
+    new.run(&format!("{LOAD} {OWN_IMAGE}; minictl wait pod/dead --for=condition=Ready --timeout=2m"));
     let said = Vec::from_iter(new.run(&format!("{recover} --yes")).split_whitespace()).join(" ");
     for (claim, row, content) in [
         ("dead", format!("restored one {partial}"), "second\n"),
@@ -59,8 +62,11 @@ fn one_command_recovers_a_cluster() {
 fn back_up(one: &Machine, two: &mut Machine) -> [String; 2] {
     one.run("minictl init; mkdir /mnt/old");
     two.run(&format!("minictl join {}", one.run("minictl token create")));
-    one.run(&format!("{LOAD}; minictl label node one disk=first; minictl label node two disk=second"));
-    for (name, disk) in [("dead", "first"), ("alive", "second"), ("erased", "second")] {
+    one.run(&format!("{LOAD} {OWN_IMAGE}; {LOAD}"));
+    one.run("minictl label node one disk=first; minictl label node two disk=second");
+    for (name, disk, image) in
+        [("dead", "first", "own"), ("alive", "second", "busybox"), ("erased", "second", "busybox")]
+    {
         one.run(&format!(
             "minictl apply -f - <<END
 {{apiVersion: v1, kind: PersistentVolumeClaim, metadata: {{name: {name}}},
@@ -68,7 +74,7 @@ fn back_up(one: &Machine, two: &mut Machine) -> [String; 2] {
 ---
 {{apiVersion: v1, kind: Pod, metadata: {{name: {name}}}, spec: {{nodeSelector: {{disk: {disk}}},
   volumes: [{{name: data, persistentVolumeClaim: {{claimName: {name}}}}}],
-  containers: [{{name: app, image: minipod.local/busybox, imagePullPolicy: Never,
+  containers: [{{name: app, image: minipod.local/{image}, imagePullPolicy: Never,
     command: [sh, -c, 'trap exit TERM; sleep 1d & wait'], volumeMounts: [{{name: data, mountPath: /data}}]}}]}}}}
 END"
         ));
