@@ -5,6 +5,7 @@ use std::io::{IsTerminal, Write};
 
 use minipod_proto::manifest;
 use minipod_proto::v1::Object;
+use rustix::termios::tcgetwinsize;
 
 use crate::args::{Format, SimpleFormat};
 use crate::error::CliError;
@@ -54,10 +55,17 @@ pub struct ProgressLine {
 }
 
 impl ProgressLine {
+    pub fn has_terminal() -> bool {
+        std::io::stderr().is_terminal()
+    }
+
     pub fn show(&mut self, text: &str) {
-        self.is_shown = std::io::stderr().is_terminal();
+        self.is_shown = Self::has_terminal();
         if self.is_shown {
-            let _ = write!(std::io::stderr(), "{ERASE_LINE}{text}");
+            // The terminal would wrap a longer line, and then erase only its last part.
+            let width = tcgetwinsize(std::io::stderr()).ok().and_then(|size| usize::from(size.ws_col).checked_sub(1));
+            let fitting: String = text.chars().take(width.unwrap_or(usize::MAX)).collect();
+            let _ = write!(std::io::stderr(), "{ERASE_LINE}{fitting}");
         }
     }
 

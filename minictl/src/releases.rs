@@ -3,23 +3,11 @@
 use minipod_api_types::release_sources::SourceTable;
 use minipod_proto::Kind;
 use minipod_proto::releases::ReleaseVerdict;
-use minipod_proto::v1::Object;
+use minipod_proto::v1::{LogsRequest, Object};
 
 use crate::connection::Connection;
-use crate::error::CliError;
 use crate::view::progress::{self, UpdateProgress};
 use crate::view::{release, text};
-use crate::waiting;
-
-/// How a release has ended.
-pub enum ReleaseEnd {
-    /// All pods have the present revision, and are available.
-    Done,
-    /// `why` is the end of a sentence about the Deployment. `last_lines` are the result of [`last_lines`].
-    Failed { why: String, last_lines: Vec<String> },
-    /// The Deployment does not exist.
-    Deleted,
-}
 
 /// A change of a ConfigMap or a Secret raises no generation. This tells a status from before such a change.
 pub struct OutdatedStatus(Option<SourceTable>);
@@ -53,53 +41,24 @@ impl OutdatedStatus {
     }
 }
 
-/// Watches a Deployment until the release of its present template, ConfigMaps and Secrets has a verdict. `show` gets
-/// each new state, such as `1 of 3 pods are available`.
-pub async fn follow(
-    connection: &Connection,
-    (namespace, name): (&str, &str),
-    mut show: impl FnMut(&str),
-) -> Result<ReleaseEnd, CliError> {
-    let outdated = match connection.client.get_object(Kind::Deployment, namespace, name).await {
-        Err(error) if error.is_not_found() => return Ok(ReleaseEnd::Deleted),
-        found => OutdatedStatus::find(connection, &found?).await,
-    };
-    let mut shown = String::new();
-    let ended = waiting::until(connection, Kind::Deployment, (namespace, name), |deployment| {
-        let Some(deployment) = deployment else { return Some(Ok(ReleaseEnd::Deleted)) };
-        match outdated.progress(deployment) {
-            UpdateProgress::Done => return Some(Ok(ReleaseEnd::Done)),
-            UpdateProgress::Stuck(why) => return Some(Err((why, deployment.clone()))),
-            UpdateProgress::Going(state) if state == shown => {}
-            UpdateProgress::Going(state) => {
-                show(&text::line(&state));
-                shown = state;
-            }
-        }
-        None
-    });
-    Ok(match ended.await? {
-        Ok(end) => end,
-        Err((why, deployment)) => {
-            let last_lines = last_lines(connection, &deployment).await;
-            ReleaseEnd::Failed { why: text::line(&why).into_owned(), last_lines }
-        }
-    })
-}
-
 /// A heading and the last lines of the pod that has made a release fail, safe for a terminal. Empty if there are none,
 /// or if the user may not read them.
 pub async fn last_lines(connection: &Connection, deployment: &Object) -> Vec<String> {
     let verdict = ReleaseVerdict::of(deployment.meta()).filter(|verdict| verdict.phase.has_failed());
     let Some(pod) = verdict.and_then(|verdict| verdict.failed_pod) else { return Vec::new() };
+    quoted_log(connection, pod.last_lines_request(&deployment.meta().namespace), &pod.container).await
+}
+
+/// As [`last_lines`], for any request for the log of this container.
+pub async fn quoted_log(connection: &Connection, request: LogsRequest, container: &str) -> Vec<String> {
+    let heading = format!("the last lines of container {container} in pod {}:", request.pod);
     let mut output = Vec::new();
-    if let Ok(mut logs) = connection.client.logs(pod.last_lines_request(&deployment.meta().namespace)).await {
+    if let Ok(mut logs) = connection.client.logs(request).await {
         while let Ok(Some(data)) = logs.next().await {
             output.extend_from_slice(&data);
         }
     }
     let output = String::from_utf8_lossy(&output);
-    let heading = format!("the last lines of container {} in pod {}:", pod.container, pod.name);
     let lines = output.lines().map(|line| format!("  | {line}"));
     let all = (!output.trim().is_empty()).then_some(heading).into_iter().chain(lines);
     all.map(|line| text::line(&line).into_owned()).collect()

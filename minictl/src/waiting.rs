@@ -2,7 +2,9 @@
 //! no change is missed.
 
 use std::cell::Cell;
+use std::collections::BTreeMap;
 use std::pin::pin;
+use std::sync::Arc;
 use std::time::Duration;
 
 use minipod_client::{ChangeKind, ClientError, Query};
@@ -56,10 +58,28 @@ pub async fn until<T>(
     mut check: impl FnMut(Option<&Object>) -> Option<T>,
 ) -> Result<T, CliError> {
     let query = Query::namespace(namespace).with_fields(format!("metadata.name={name}"));
+    until_all(connection, kind, &query, |found| check(found.by_name.values().next().map(Arc::as_ref))).await
+}
+
+/// The objects that a query selects in one namespace.
+#[derive(Clone, Default)]
+pub struct WatchedObjects {
+    pub by_name: BTreeMap<String, Arc<Object>>,
+    /// The objects have all changes up to this revision of the store.
+    pub revision: i64,
+}
+
+/// As [`until`], for all objects of a query.
+pub async fn until_all<T>(
+    connection: &Connection,
+    kind: Kind,
+    query: &Query,
+    mut check: impl FnMut(&WatchedObjects) -> Option<T>,
+) -> Result<T, CliError> {
     let mut has_answered = false;
     let mut outage_since = None;
     loop {
-        let list = match connection.client.list_objects(kind, &query).await {
+        let list = match connection.client.list_objects(kind, query).await {
             Ok(list) => list,
             // The API server has answered before, so the outage is probably short. Retry for up to `MAX_OUTAGE`.
             Err(error) if has_answered && is_temporary(&error) => {
@@ -75,17 +95,22 @@ pub async fn until<T>(
             Err(error) => return Err(error.into()),
         };
         (has_answered, outage_since) = (true, None);
-        if let Some(result) = check(list.items.first()) {
+        let by_name = list.items.into_iter().map(|object| (object.meta().name.clone(), Arc::new(object))).collect();
+        let mut found = WatchedObjects { by_name, revision: list.revision };
+        if let Some(result) = check(&found) {
             return Ok(result);
         }
-        if let Ok(mut watch) = connection.client.watch_objects(kind, &query, list.revision).await {
+        if let Ok(mut watch) = connection.client.watch_objects(kind, query, list.revision).await {
             while let Ok(Some(change)) = watch.next().await {
-                let object = match &change.kind {
-                    ChangeKind::Added(object) | ChangeKind::Modified(object) => Some(object),
-                    ChangeKind::Deleted(_) => None,
+                match change.kind {
+                    ChangeKind::Added(object) | ChangeKind::Modified(object) => {
+                        found.by_name.insert(object.meta().name.clone(), Arc::new(object))
+                    }
+                    ChangeKind::Deleted(object) => found.by_name.remove(&object.meta().name),
                     ChangeKind::Bookmark => continue,
                 };
-                if let Some(result) = check(object) {
+                found.revision = change.revision;
+                if let Some(result) = check(&found) {
                     return Ok(result);
                 }
             }

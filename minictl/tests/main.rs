@@ -6,6 +6,7 @@ mod support;
 // Tests.
 mod claim_data;
 mod cli;
+mod compose;
 mod gateway;
 mod help;
 mod images;

@@ -8,7 +8,7 @@ const EXAMPLES: &str = include_str!("examples.txt");
 const GROUPS: [(&str, &str); 10] = [
     ("Try minipod on this machine", "up down demo"),
     ("Create and change objects", "apply run create edit patch label annotate replace resize delete"),
-    ("Run workloads", "rollout scale autoscale expose wake"),
+    ("Run workloads", "compose rollout scale autoscale expose wake"),
     ("Look at objects", "get describe events top wait api-resources explain"),
     ("Find a fault", "why timeline fit check"),
     ("Work in containers", "logs exec attach cp port-forward debug"),

@@ -18,10 +18,11 @@ use minipod_client::ClientError;
 
 use crate::args::DryRun;
 use crate::commands::{
-    address, api_resources, apply, attach, auth, autoscale, backup, check, completion, config, cordon, cp, create,
-    debug, delete, demo, describe, down, drain, edit, events, evict, exec, explain, expose, fit, gateway, get, image,
-    init, join, kubeconfig, label, logs, network, node, patch, port_forward, replace, resize, rollout, run as run_pod,
-    scale, secrets, store, taint, timeline, token, top, uninstall, up, version, volume, wait, wake, why,
+    address, api_resources, apply, attach, auth, autoscale, backup, check, completion, compose, config, cordon, cp,
+    create, debug, delete, demo, describe, down, drain, edit, events, evict, exec, explain, expose, fit, gateway, get,
+    image, init, join, kubeconfig, label, logs, network, node, patch, port_forward, replace, resize, rollout,
+    run as run_pod, scale, secrets, store, taint, timeline, token, top, uninstall, up, version, volume, wait, wake,
+    why,
 };
 use crate::connection::{self, ConnectionArgs};
 use crate::console;
@@ -72,6 +73,8 @@ enum Command {
     Explain(explain::ExplainArgs),
     /// Give your login to kubectl, helm and other tools.
     Kubeconfig(kubeconfig::KubeconfigArgs),
+    /// Run the services of a compose file.
+    Compose(compose::ComposeArgs),
     /// Follow, undo, restart or pause the update of a Deployment, a StatefulSet, a DaemonSet or a Sidecar.
     #[command(subcommand)]
     Rollout(rollout::RolloutCommand),
@@ -297,6 +300,7 @@ async fn run(cli: Cli, called: Option<&OsString>) -> Result<(), CliError> {
         Command::Secrets(command) => secrets::run(&connect()?, command).await,
         Command::Check(options) => check::run(&connect()?, options).await,
         // These commands work without an API server, or at least some of their subcommands do.
+        Command::Compose(options) => compose::run(args, options).await,
         Command::Config(command) => config::run(args, command),
         Command::Backup(command) => backup::run(args, command).await,
         Command::Store(command) => store::run(args, command).await,

@@ -1,11 +1,11 @@
 //! `cp`: copies files into a container, or out of it. The image does not need to contain tar or any other program.
 
 use std::os::unix::ffi::OsStrExt;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use clap::Args;
-use minipod_client::ClientError;
+use minipod_client::{Client, ClientError};
 use minipod_proto::Kind;
 use minipod_proto::v1::copy_frame::Frame;
 use minipod_proto::v1::{CopyLeft, CopyStart};
@@ -117,7 +117,7 @@ async fn copy_once(connection: &Connection, options: &CopyArgs) -> Result<(), Cl
             let mut start = start(connection, (namespace, pod, path), &options.container).await?;
             (start.upload, start.name) = (true, copy_name(from.as_os_str().as_bytes()).to_vec().into());
             start.fresh = options.no_preserve;
-            upload(connection, from.clone(), start).await
+            upload(&connection.client, from.clone(), start).await
         }
         (Side::Remote { namespace, pod, path }, Side::Local(to)) => {
             let start = start(connection, (namespace, pod, path), &options.container).await?;
@@ -168,8 +168,20 @@ async fn names_workload(connection: &Connection, first: &str, name: &str) -> boo
         && connection.client.get_object(kind, &connection.namespace, name).await.is_ok()
 }
 
-async fn upload(connection: &Connection, from: PathBuf, start: CopyStart) -> Result<(), CliError> {
-    let mut copy = connection.client.copy(start).await?;
+/// Sends a directory's content to a pod that waits for the first content of this volume.
+pub async fn upload_to_volume(
+    client: &Client,
+    namespace: &str,
+    pod: &str,
+    volume: &str,
+    dir: &Path,
+) -> Result<(), CliError> {
+    let (namespace, pod, volume) = (namespace.to_owned(), pod.to_owned(), volume.to_owned());
+    upload(client, dir.join("."), CopyStart { namespace, pod, volume, upload: true, ..CopyStart::default() }).await
+}
+
+async fn upload(client: &Client, from: PathBuf, start: CopyStart) -> Result<(), CliError> {
+    let mut copy = client.copy(start).await?;
     let Some(sender) = copy.take_sender() else { return Ok(()) };
     let (left_sender, mut left) = mpsc::unbounded_channel();
     let reading = tokio::task::spawn_blocking(move || {

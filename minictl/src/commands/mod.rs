@@ -11,6 +11,7 @@ pub mod autoscale;
 pub mod backup;
 pub mod check;
 pub mod completion;
+pub mod compose;
 pub mod config;
 pub mod cordon;
 pub mod cp;

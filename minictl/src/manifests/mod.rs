@@ -93,6 +93,10 @@ fn parse_texts(
 ) -> Result<Vec<Object>, CliError> {
     let mut objects = Vec::new();
     for (name, text) in texts {
+        if is_compose_file(text) {
+            let message = format!("{name} is a compose file, and has no objects");
+            return Err(CliError::failed(message, "run it with: minictl compose up -f FILE"));
+        }
         let wrong = |problems| CliError::Manifest { source_name: name.clone(), problems };
         for mut object in manifest::parse_all(text, check).map_err(wrong)? {
             set_namespace(&mut object, namespace, is_fixed).map_err(|problem| wrong(problem.into()))?;
@@ -104,6 +108,11 @@ fn parse_texts(
         return Err(CliError::usage(format!("no objects in {}", files.join(", ")), hint));
     }
     Ok(objects)
+}
+
+/// Whether a text has the key `services` at its top, and no object.
+fn is_compose_file(text: &str) -> bool {
+    text.lines().any(|line| line.starts_with("services:")) && !text.contains("apiVersion")
 }
 
 /// Checks an object of one of Kubernetes' kinds against the official schema.

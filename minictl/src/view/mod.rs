@@ -5,6 +5,7 @@ pub mod claim_data;
 pub mod columns;
 pub mod copying;
 pub mod describe;
+pub mod entrances;
 pub mod explanation;
 pub mod gateway;
 pub mod helpers;

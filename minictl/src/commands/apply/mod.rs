@@ -28,6 +28,7 @@ use transport::{Api, Transport};
 
 /// Maximum number of times that `apply` tries again because other clients change the object at the same time.
 const CONFLICT_RETRIES: usize = 3;
+const FIELD_MANAGER: &str = "minictl";
 
 #[derive(Debug, Args)]
 pub struct ApplyArgs {
@@ -49,7 +50,7 @@ pub struct ApplyArgs {
     #[arg(long, requires = "server_side")]
     pub force_conflicts: bool,
     /// The name under which the server records who has set the fields.
-    #[arg(long, value_name = "NAME", default_value = "minictl")]
+    #[arg(long, value_name = "NAME", default_value = FIELD_MANAGER)]
     pub field_manager: String,
     /// Print the objects as they are afterwards: json, yaml, name or jsonpath=TEMPLATE [default: one line each].
     #[arg(short, long, value_name = "FORMAT", value_parser = format)]
@@ -67,11 +68,25 @@ fn format(text: &str) -> Result<Format, String> {
 }
 
 /// The result for one object.
-struct Applied {
+pub struct Applied {
     /// `created`, `configured` or `unchanged`.
-    word: &'static str,
+    pub word: &'static str,
     /// The object as the server has it now, or would have it after a dry run.
-    object: Object,
+    pub object: Object,
+}
+
+impl Applied {
+    pub fn has_changed(&self) -> bool {
+        self.word != "unchanged"
+    }
+}
+
+/// The options of [`built_in`].
+#[derive(Clone, Copy)]
+pub struct BuiltInApply {
+    pub dry_run: bool,
+    /// Whether an existing workload keeps its number of replicas, whatever the manifest says.
+    pub keeps_replicas: bool,
 }
 
 /// Applies every object. Continues after an error, and fails at the end.
@@ -107,7 +122,7 @@ pub async fn run(connection: &Connection, options: &ApplyArgs) -> Result<(), Cli
             let applied = match done {
                 Ok(applied) => {
                     // Kubernetes' HTTP API sends the warnings about a manifest itself.
-                    if applied.word != "unchanged" && !is_http {
+                    if applied.has_changed() && !is_http {
                         manifests::warn(&object);
                     }
                     applied
@@ -172,8 +187,21 @@ async fn apply_one(
         meta.namespace.clone_from(&namespace);
     }
     let api = object.kind_of().filter(|kind| !kind.is_open()).map_or(Api::Http(resource), Api::Grpc);
-    let transport = Transport { connection, options, api, namespace: &namespace, name: &object.meta().name };
-    let manifest = PreparedManifest::new(&object);
+    let (field_manager, dry_run, name) = (options.field_manager.as_str(), options.dry_run, &object.meta().name);
+    merge(&Transport { connection, field_manager, dry_run, api, namespace: &namespace, name }, &object, false).await
+}
+
+/// Applies a complete object of a built-in kind that another command has made.
+pub async fn built_in(connection: &Connection, object: &Object, how: BuiltInApply) -> Result<Applied, CliError> {
+    let (api, meta) = (Api::Grpc(object.kind_of().unwrap_or(Kind::Custom)), object.meta());
+    let (field_manager, dry_run) = (FIELD_MANAGER, how.dry_run);
+    let transport = Transport { connection, field_manager, dry_run, api, namespace: &meta.namespace, name: &meta.name };
+    merge(&transport, object, how.keeps_replicas).await
+}
+
+/// Creates the object, or patches the stored one.
+async fn merge(transport: &Transport<'_>, object: &Object, keeps_replicas: bool) -> Result<Applied, CliError> {
+    let manifest = PreparedManifest::new(object);
     let mut retries = 0;
     loop {
         let may_retry = retries < CONFLICT_RETRIES;
@@ -189,9 +217,12 @@ async fn apply_one(
             let name = objects::name(&live.object);
             print_warning!("{name} is being deleted, and nothing will make it anew: apply it again when it is gone");
         }
-        let Some(patch) = manifest.patch(&live.json, &options.field_manager) else {
+        let Some(mut patch) = manifest.patch(&live.json, transport.field_manager) else {
             return Ok(Applied { word: "unchanged", object: live.object });
         };
+        if keeps_replicas {
+            objects::remove_field(&mut patch, &["spec", "replicas"]);
+        }
         match transport.patch(&manifest, &live, patch).await {
             Ok(patched) => return Ok(Applied { word: outcome(live.json, patched.json), object: patched.object }),
             Err(CliError::Client(error)) if (error.is_conflict() || error.is_not_found()) && may_retry => {}

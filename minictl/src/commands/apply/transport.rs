@@ -6,7 +6,6 @@ use minipod_proto::v1::Object;
 use minipod_proto::{Kind, defaults, manifest};
 use serde_json::{Value, json};
 
-use super::ApplyArgs;
 use super::prepared::PreparedManifest;
 use crate::connection::Connection;
 use crate::error::CliError;
@@ -39,7 +38,8 @@ pub enum Api {
 /// The requests for one object.
 pub struct Transport<'a> {
     pub connection: &'a Connection,
-    pub options: &'a ApplyArgs,
+    pub field_manager: &'a str,
+    pub dry_run: bool,
     pub api: Api,
     pub namespace: &'a str,
     pub name: &'a str,
@@ -71,7 +71,7 @@ impl Transport<'_> {
     /// Creates the object.
     pub async fn create(&self, manifest: &PreparedManifest) -> Result<Live, CliError> {
         let Api::Http(resource) = &self.api else {
-            let created = self.connection.client.create_object(manifest.annotated(), self.options.dry_run).await?;
+            let created = self.connection.client.create_object(manifest.annotated(), self.dry_run).await?;
             return Ok(Live::of_object(created));
         };
         let request = HttpRequest {
@@ -111,7 +111,7 @@ impl Transport<'_> {
         }
         let client = &self.connection.client;
         // A server before version 0.1.2 ignores the dry run of a patch, but not that of an update.
-        let answer = if self.options.dry_run {
+        let answer = if self.dry_run {
             client.update_object(object, true).await?
         } else {
             let difference = objects::merge_patch(&live.json, &patched).unwrap_or_else(|| json!({})).to_string();
@@ -122,9 +122,9 @@ impl Transport<'_> {
 
     fn write_path(&self, resource: &HttpResource, name: &str) -> String {
         let parameters = [
-            ("fieldManager", self.options.field_manager.as_str()),
+            ("fieldManager", self.field_manager),
             ("fieldValidation", "Strict"),
-            ("dryRun", if self.options.dry_run { "All" } else { "" }),
+            ("dryRun", if self.dry_run { "All" } else { "" }),
         ];
         resource.path(self.namespace, name, &parameters)
     }

@@ -78,13 +78,17 @@ pub async fn run(connection: &Connection, command: &RolloutCommand) -> Result<()
 async fn restart(connection: &Connection, workload: &OneObjectArgs) -> Result<(), CliError> {
     let (kind, object) = workload.get(connection, &KINDS).await?;
     check_not_paused(&object)?;
+    patch_spec(connection, (kind, object), restart_patch(kind), "restarted").await
+}
+
+/// The patch of a spec that replaces all pods.
+pub fn restart_patch(kind: Kind) -> Json {
     // The time has microseconds, so that two restarts within one second still give different templates.
     let now = MicroTime::from(Time::from(minipod_clock::now()));
-    let patch = match kind {
+    match kind {
         Kind::Sidecar | Kind::ClusterSidecar => json!({"restartedAt": now}),
         _ => json!({"template": {"metadata": {"annotations": {"kubectl.kubernetes.io/restartedAt": now}}}}),
-    };
-    patch_spec(connection, (kind, object), patch, "restarted").await
+    }
 }
 
 async fn patch_spec(

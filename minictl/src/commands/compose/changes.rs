@@ -1,0 +1,202 @@
+//! Decides which objects `compose up` applies in which order, and which it removes. No I/O.
+
+use std::collections::BTreeSet;
+
+use minipod_api_types::Service;
+use minipod_compose::{ComposePlan, FINGERPRINT_ANNOTATION, PlannedService, PlannedUpload, object_name};
+use minipod_compose_file::DependencyCondition;
+use minipod_proto::v1::Object;
+use minipod_proto::{Kind, claims, templates};
+
+use super::stored::service_of;
+use crate::fields;
+
+/// The services that a command concerns.
+pub struct ServiceChoice {
+    names: BTreeSet<String>,
+    /// Whether the command line names no service.
+    is_whole_project: bool,
+}
+
+impl ServiceChoice {
+    /// The named services, and those that share their pods. No name means all services.
+    pub fn new(plan: &ComposePlan, named: &[String], with_dependencies: bool) -> ServiceChoice {
+        let is_named = |service: &&PlannedService| named.is_empty() || named.contains(&service.name);
+        let mut workloads: BTreeSet<&str> =
+            plan.services.iter().filter(is_named).map(|named| &*named.workload).collect();
+        for service in plan.services.iter().rev() {
+            if with_dependencies && workloads.contains(&*service.workload) {
+                workloads.extend(service.waits_for.iter().filter_map(|awaited| workload_of(plan, &awaited.service)));
+            }
+        }
+        let chosen = plan.services.iter().filter(|service| workloads.contains(&*service.workload));
+        ServiceChoice {
+            names: chosen.map(|service| service.name.clone()).collect(),
+            is_whole_project: named.is_empty(),
+        }
+    }
+
+    /// Whether a thing is needed that these services use. No service stands for the whole project.
+    pub fn needs(&self, users: &[String]) -> bool {
+        users.is_empty() || users.iter().any(|user| self.names.contains(user))
+    }
+
+    pub fn services<'a>(&self, plan: &'a ComposePlan) -> impl Iterator<Item = &'a PlannedService> {
+        plan.services.iter().filter(|service| self.names.contains(&service.name))
+    }
+
+    pub fn objects<'a>(&self, plan: &'a ComposePlan) -> impl Iterator<Item = &'a Object> {
+        plan.objects.iter().filter(|planned| self.needs(&planned.services)).map(|planned| &planned.object)
+    }
+}
+
+fn workload_of<'a>(plan: &'a ComposePlan, name: &str) -> Option<&'a str> {
+    plan.services.iter().find(|service| service.name == name).map(|service| service.workload.as_str())
+}
+
+/// The services of one workload. Most workloads have one.
+pub struct ServiceGroup<'a> {
+    /// The names of the services, for messages.
+    pub title: String,
+    pub workload: &'a Object,
+    /// The objects to apply right before the workload. A new Secret starts a release, so it must wait for the
+    /// dependencies too.
+    pub needs: Vec<&'a Object>,
+    pub claims: BTreeSet<String>,
+    pub waits_for: Vec<AwaitedGroup>,
+    pub uploads: Vec<&'a PlannedUpload>,
+}
+
+pub struct AwaitedGroup {
+    /// The position in [`ProjectChanges::groups`].
+    pub position: usize,
+    pub condition: DependencyCondition,
+    pub is_required: bool,
+}
+
+/// All that one `up` does, in the order of the fields.
+#[derive(Default)]
+pub struct ProjectChanges<'a> {
+    /// Stored workloads that must be gone before a planned one starts.
+    pub in_the_way: Vec<&'a Object>,
+    /// The objects of the whole project, without the namespace.
+    pub first: Vec<&'a Object>,
+    pub groups: Vec<ServiceGroup<'a>>,
+    /// The BackupPlan.
+    pub last: Vec<&'a Object>,
+    /// Stored objects to remove after all services work. Old pods may need them until then.
+    pub lost: Vec<&'a Object>,
+    /// Claims that the file has lost. They stay.
+    pub unused_claims: Vec<&'a Object>,
+}
+
+impl<'a> ProjectChanges<'a> {
+    /// `stored` are the project's own objects. With `is_forced`, complete Jobs run again.
+    pub fn decide(plan: &'a ComposePlan, choice: &ServiceChoice, stored: &'a [Object], is_forced: bool) -> Self {
+        let mut changes = ProjectChanges { groups: groups(plan, choice), ..ProjectChanges::default() };
+        for planned in plan.objects.iter().filter(|planned| choice.needs(&planned.services)) {
+            match planned.object.kind_of() {
+                Some(Kind::Namespace) => {}
+                Some(Kind::BackupPlan) => changes.last.push(&planned.object),
+                _ if planned.services.is_empty() => changes.first.push(&planned.object),
+                _ => {}
+            }
+        }
+        let is_inactive = |object: &Object| {
+            service_of(object.meta()).is_some_and(|service| plan.inactive_services.iter().any(|name| name == service))
+        };
+        // The plan lacks the shared objects of inactive services, such as their `secrets`.
+        let knows_all = choice.is_whole_project && !stored.iter().any(is_inactive);
+        let is_chosen =
+            |owner: &str| choice.is_whole_project || choice.names.iter().any(|name| object_name(name) == owner);
+        for object in stored.iter().filter(|object| !is_inactive(object)) {
+            if let Some(planned) = find_same(plan.objects.iter().map(|planned| &planned.object), object) {
+                let is_started = changes.groups.iter().any(|group| std::ptr::eq(group.workload, planned));
+                if is_started && planned.kind_of() == Some(Kind::Job) && (is_forced || must_run_again(object, planned))
+                {
+                    changes.in_the_way.push(object);
+                }
+            } else if object.kind_of() == Some(Kind::PersistentVolumeClaim) {
+                changes.unused_claims.extend(knows_all.then_some(object));
+            } else if is_workload(object) && changes.groups.iter().any(|group| succeeds(group, object)) {
+                changes.in_the_way.push(object);
+            } else if service_of(object.meta()).map_or(knows_all, is_chosen) {
+                changes.lost.push(object);
+            }
+        }
+        changes
+    }
+}
+
+fn groups<'a>(plan: &'a ComposePlan, choice: &ServiceChoice) -> Vec<ServiceGroup<'a>> {
+    let mut groups: Vec<ServiceGroup> = Vec::new();
+    for service in choice.services(plan) {
+        if position_of(&groups, &service.workload).is_some() {
+            continue;
+        }
+        let members: Vec<&PlannedService> =
+            plan.services.iter().filter(|other| other.workload == service.workload).collect();
+        let used =
+            plan.objects.iter().filter(|planned| members.iter().any(|member| planned.services.contains(&member.name)));
+        let (workloads, mut needs): (Vec<_>, Vec<_>) =
+            used.map(|planned| &planned.object).partition(|object| is_workload(object));
+        let Some(workload) = workloads.into_iter().find(|object| object.meta().name == service.workload) else {
+            continue;
+        };
+        needs.retain(|object| !matches!(object.kind_of(), Some(Kind::Namespace | Kind::BackupPlan)));
+        let waits_for = service.waits_for.iter().filter_map(|awaited| {
+            let position = position_of(&groups, workload_of(plan, &awaited.service)?)?;
+            Some(AwaitedGroup { position, condition: awaited.condition, is_required: awaited.is_required })
+        });
+        let group = ServiceGroup {
+            title: members.iter().map(|member| member.name.as_str()).collect::<Vec<_>>().join("+"),
+            workload,
+            needs,
+            claims: claims_of(workload),
+            waits_for: waits_for.collect(),
+            uploads: members.iter().flat_map(|member| &member.uploads).collect(),
+        };
+        groups.push(group);
+    }
+    groups
+}
+
+fn position_of(groups: &[ServiceGroup], workload: &str) -> Option<usize> {
+    groups.iter().position(|group| group.workload.meta().name == workload)
+}
+
+pub fn is_workload(object: &Object) -> bool {
+    matches!(object.kind_of(), Some(Kind::Deployment | Kind::Job))
+}
+
+/// The object with the same kind and name.
+pub fn find_same<'a>(among: impl IntoIterator<Item = &'a Object>, object: &Object) -> Option<&'a Object> {
+    among.into_iter().find(|other| other.meta().name == object.meta().name && other.kind_of() == object.kind_of())
+}
+
+fn claims_of(workload: &Object) -> BTreeSet<String> {
+    let pod = templates::pod_of(workload);
+    pod.iter().flat_map(claims::of_pod).map(str::to_owned).collect()
+}
+
+/// Whether a group takes the name or the data of a lost workload. A renamed database must not run twice.
+fn succeeds(group: &ServiceGroup, lost: &Object) -> bool {
+    group.workload.meta().name == lost.meta().name || !group.claims.is_disjoint(&claims_of(lost))
+}
+
+fn must_run_again(stored: &Object, planned: &Object) -> bool {
+    let [old, new] = [stored, planned].map(|job| job.meta().annotations.get(FINGERPRINT_ANNOTATION));
+    old != new || job_failure(stored).is_some()
+}
+
+/// Why a Job has failed.
+pub fn job_failure(job: &Object) -> Option<String> {
+    let mut holding = fields::conditions(job).into_iter().filter(|condition| condition.status == "True");
+    holding.find(|condition| ["Failed", "FailureTarget"].contains(&condition.r#type.as_str())).map(|end| end.message)
+}
+
+/// Whether a Service gets or loses its cluster IP. No patch can do that.
+pub fn needs_new_service(stored: &Object, planned: &Object) -> bool {
+    let is_headless = |service: &Object| Service::of(service).spec.cluster_ip == "None";
+    planned.kind_of() == Some(Kind::Service) && is_headless(stored) != is_headless(planned)
+}

@@ -1,0 +1,186 @@
+//! Calls docker or podman: finds, builds and saves the images of this machine.
+
+use std::io::Write;
+use std::path::{Path, PathBuf};
+use std::process::{Command, Stdio};
+
+use minipod_client::Client;
+use minipod_compose_file::{ComposeProject, ContentSource, ImageBuild};
+use minipod_proto::images;
+use serde::Deserialize;
+
+use crate::commands::image::{self, ArchiveSource, LoadedImages};
+use crate::error::CliError;
+
+/// podman puts this before the name of an image that it has built.
+const PODMAN_PREFIX: &str = "localhost/";
+
+/// An image as `image inspect` prints it.
+#[derive(Deserialize)]
+#[serde(rename_all = "PascalCase")]
+struct InspectedImage {
+    id: String,
+    repo_tags: Option<Vec<String>>,
+    repo_digests: Option<Vec<String>>,
+}
+
+/// An image of the engine.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct EngineImage {
+    /// Its name in the engine, and in the cluster after a load.
+    pub name: String,
+    /// `sha256:` and the engine's id.
+    pub digest: String,
+    /// Whether the engine has pulled it from a registry, or pushed it to one.
+    pub is_in_registry: bool,
+}
+
+/// The program docker or podman.
+pub struct ImageEngine(PathBuf);
+
+impl ImageEngine {
+    /// `chosen` is a program, or `none`. Without it, the first of docker and podman in `PATH`.
+    pub fn find(chosen: Option<&Path>) -> Option<ImageEngine> {
+        if let Some(program) = chosen {
+            return (program != "none").then(|| ImageEngine(program.to_owned()));
+        }
+        let path = std::env::var_os("PATH")?;
+        let in_path = |name| std::env::split_paths(&path).map(|dir| dir.join(name)).find(|file| file.is_file());
+        ["docker", "podman"].into_iter().find_map(in_path).map(ImageEngine)
+    }
+
+    /// The image for each name. An engine that does not answer has none.
+    pub fn inspect(&self, names: &[&str]) -> Vec<Option<EngineImage>> {
+        // The command fails if one image is missing, and still prints the others.
+        let output = Command::new(&self.0).args(["image", "inspect", "--"]).args(names).stdin(Stdio::null()).output();
+        find_inspected(&output.map(|output| output.stdout).unwrap_or_default(), names)
+    }
+
+    /// Builds an image. The engine's output goes to standard error.
+    pub fn build(&self, image: &str, call: &BuildCall) -> Result<(), CliError> {
+        let mut command = Command::new(&self.0);
+        command
+            .args(&call.arguments)
+            .envs(call.variables.iter().cloned())
+            .stdin(Stdio::piped())
+            .stdout(std::io::stderr());
+        let mut child = command.spawn().map_err(CliError::file("start", &self.0))?;
+        // The exit status tells if the engine has not read its input.
+        let _ = child.stdin.take().map(|mut input| input.write_all(call.input.as_bytes()));
+        let status = child.wait().map_err(CliError::file("wait for", &self.0))?;
+        if status.success() {
+            return Ok(());
+        }
+        let message = format!("{} could not build the image {image} ({status})", self.0.display());
+        Err(CliError::failed(message, "nothing was changed; its output is above"))
+    }
+
+    /// Loads an image into the cluster.
+    pub async fn load(&self, client: &Client, image: &str) -> Result<LoadedImages, CliError> {
+        let mut command = Command::new(&self.0);
+        command.args(["save", "--", image]).stdin(Stdio::null()).stdout(Stdio::piped());
+        let mut child = command.spawn().map_err(CliError::file("start", &self.0))?;
+        let name = format!("the output of {} save", self.0.display());
+        let reader = child.stdout.take().ok_or_else(|| CliError::FailedWithoutHint(format!("{name} is missing")))?;
+        // If the engine fails, it prints its own message, and the archive is cut.
+        let loaded = image::load_on_demand(client, ArchiveSource::Pipe { name, reader: Box::new(reader) }).await;
+        if loaded.is_err() {
+            let _ = child.kill();
+        }
+        let _ = child.wait();
+        loaded
+    }
+}
+
+/// Finds the image for each name in the output of `image inspect`.
+pub fn find_inspected(output: &[u8], names: &[&str]) -> Vec<Option<EngineImage>> {
+    let inspected: Vec<InspectedImage> = serde_json::from_slice(output).unwrap_or_default();
+    let with_name = |name: String| {
+        let has_name = |tag: &String| images::key(tag) == images::key(&name);
+        let image = inspected.iter().find(|image| image.repo_tags.iter().flatten().any(has_name))?;
+        // podman lists a digest for its own builds too.
+        let is_in_registry = image.repo_digests.iter().flatten().any(|digest| !digest.starts_with(PODMAN_PREFIX));
+        Some(EngineImage { name, digest: format!("sha256:{}", image.id.trim_start_matches("sha256:")), is_in_registry })
+    };
+    names
+        .iter()
+        .map(|name| with_name(format!("{PODMAN_PREFIX}{name}")).or_else(|| with_name((*name).to_owned())))
+        .collect()
+}
+
+/// One call of `build`. No message may show it, because arguments can be secret.
+#[derive(Debug, Default)]
+pub struct BuildCall {
+    pub arguments: Vec<String>,
+    pub variables: Vec<(String, String)>,
+    /// The text for standard input.
+    pub input: String,
+}
+
+impl BuildCall {
+    /// `image_of` gives the image of a service, for a context of the form `service:NAME`.
+    pub fn new<'a>(
+        project: &ComposeProject,
+        (image, build): (&str, &ImageBuild),
+        platform: Option<&str>,
+        image_of: impl Fn(&str) -> Option<&'a str>,
+    ) -> BuildCall {
+        let mut call = BuildCall { arguments: vec!["build".into()], ..BuildCall::default() };
+        call.add("tag", [image]);
+        call.add("tag", &build.tags);
+        call.add("platform", platform);
+        match &build.dockerfile_inline {
+            Some(text) => {
+                call.input.clone_from(text);
+                call.add("file", ["-"]);
+            }
+            // The engines look for a relative file in the working directory, unless the context is a repository.
+            None if build.context.starts_with('/') => {
+                call.add(
+                    "file",
+                    build.dockerfile.iter().map(|file| Path::new(&build.context).join(file).display().to_string()),
+                );
+            }
+            None => call.add("file", &build.dockerfile),
+        }
+        call.add("target", &build.target);
+        call.add("network", &build.network);
+        call.add("shm-size", build.shm_size_bytes);
+        call.add("ssh", &build.ssh);
+        call.add("cache-from", &build.cache_from);
+        call.add("cache-to", &build.cache_to);
+        call.add(
+            "add-host",
+            build.extra_hosts.iter().map(|extra| format!("{}:{}", extra.value.host, extra.value.address)),
+        );
+        for (flag, pairs) in [("build-arg", &build.args), ("label", &build.labels)] {
+            call.add(flag, pairs.iter().map(|(name, written)| format!("{name}={}", written.value)));
+        }
+        for (name, context) in &build.additional_contexts {
+            let of_service = context.value.strip_prefix("service:").and_then(&image_of);
+            let source = of_service.map_or_else(|| context.value.clone(), |image| format!("docker-image://{image}"));
+            call.add("build-context", [format!("{name}={source}")]);
+        }
+        for secret in build.secrets.iter().map(|secret| &secret.value) {
+            let source = match project.secrets.get(&secret.source).map(|content| &content.source.value) {
+                Some(ContentSource::File(file)) => format!("src={}", file.display()),
+                Some(ContentSource::Text(text)) => {
+                    let variable = format!("MINIPOD_BUILD_SECRET_{}", call.variables.len());
+                    call.variables.push((variable.clone(), text.clone()));
+                    format!("env={variable}")
+                }
+                // The engine fails if the Dockerfile requires the secret.
+                Some(ContentSource::External) | None => continue,
+            };
+            call.add("secret", [format!("id={},{source}", secret.target)]);
+        }
+        let switches = [("--no-cache", build.no_cache), ("--pull", build.pull)];
+        call.arguments.extend(switches.into_iter().filter(|(_, is_on)| *is_on).map(|(switch, _)| switch.into()));
+        call.arguments.extend(["--".into(), build.context.clone()]);
+        call
+    }
+
+    fn add(&mut self, flag: &str, values: impl IntoIterator<Item = impl std::fmt::Display>) {
+        self.arguments.extend(values.into_iter().map(|value| format!("--{flag}={value}")));
+    }
+}

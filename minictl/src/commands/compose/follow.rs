@@ -1,0 +1,230 @@
+//! Applies the services of `compose up` when their turn comes, and follows them until each has a result.
+
+use std::collections::BTreeSet;
+use std::convert::Infallible;
+use std::time::Duration;
+
+use futures_util::future::join_all;
+use futures_util::stream::{FuturesUnordered, StreamExt};
+use minipod_compose::PlannedUpload;
+use minipod_proto::v1::{LogsRequest, Object};
+use minipod_proto::{Kind, Resource};
+use tokio::sync::watch;
+use tokio::time::sleep_until;
+
+use super::changes::{ServiceGroup, find_same, needs_new_service};
+use super::stages::{self, AppliedGroup, GroupStage, WatchedProject};
+use super::stored;
+use crate::commands::apply::{self, Applied, BuiltInApply};
+use crate::commands::{cp, rollout};
+use crate::connection::Connection;
+use crate::console::{ProgressLine, print_progress};
+use crate::container_states::statuses;
+use crate::error::CliError;
+use crate::view::{release, text};
+use crate::waiting::{self, WatchedObjects};
+use crate::{objects, releases};
+
+/// The number of lines of a failed container's log that `up` shows.
+const LAST_LINES: i64 = 20;
+
+/// Writes the objects of one `up`.
+pub struct ProjectWriter<'a> {
+    pub connection: &'a Connection,
+    pub namespace: &'a str,
+    /// The project's objects from before `up`.
+    pub stored: &'a [Object],
+    /// The names of the Deployments that have an autoscaler.
+    pub autoscaled: BTreeSet<String>,
+    /// Whether unchanged Deployments get new pods too.
+    pub is_forced: bool,
+    pub timeout: Duration,
+}
+
+impl ProjectWriter<'_> {
+    pub fn how_to_apply(&self, object: &Object, dry_run: bool) -> BuiltInApply {
+        let keeps_replicas =
+            object.kind_of() == Some(Kind::Deployment) && self.autoscaled.contains(&object.meta().name);
+        BuiltInApply { dry_run, keeps_replicas }
+    }
+
+    /// Applies an object, and prints a line if that has changed it.
+    pub async fn apply(&self, object: &Object) -> Result<Applied, CliError> {
+        if let Some(old) = find_same(self.stored, object).filter(|old| needs_new_service(old, object)) {
+            stored::remove(self.connection, &[old], self.timeout).await?;
+        }
+        let applied = apply::built_in(self.connection, object, self.how_to_apply(object, false)).await?;
+        if applied.has_changed() {
+            print_progress!("{} {}", objects::name(object), applied.word);
+        }
+        Ok(applied)
+    }
+
+    async fn apply_group(&self, group: &ServiceGroup<'_>) -> Result<AppliedGroup, CliError> {
+        let (mut needs, mut has_new_sources) = (Vec::new(), false);
+        for object in &group.needs {
+            let applied = self.apply(object).await?;
+            has_new_sources |=
+                applied.has_changed() && matches!(object.kind_of(), Some(Kind::ConfigMap | Kind::Secret));
+            needs.push(applied.object);
+        }
+        let applied = self.apply(group.workload).await?;
+        let is_same = !has_new_sources && !applied.has_changed() && group.workload.kind_of() == Some(Kind::Deployment);
+        let mut workload = applied.object;
+        // The cause of a failure may lie outside of the file, so the same release gets another try.
+        if is_same && (self.is_forced || release::failure(&workload).is_some()) {
+            let (name, patch) = (&workload.meta().name, rollout::restart_patch(Kind::Deployment));
+            let patch = serde_json::json!({"spec": patch}).to_string();
+            workload = self.connection.client.patch_object(Kind::Deployment, self.namespace, name, &patch).await?;
+            print_progress!("{} restarted", objects::name(&workload));
+        }
+        Ok(AppliedGroup { workload, needs })
+    }
+
+    /// Starts all groups. The result has the last stage of each, and the state of the project at that time.
+    pub async fn start(&self, groups: &[ServiceGroup<'_>]) -> Result<(Vec<GroupStage>, WatchedProject), CliError> {
+        let (sender, receiver) = watch::channel(WatchedProject::default());
+        tokio::select! {
+            ended = self.drive(groups, receiver) => Ok(ended),
+            error = self.watch(Kind::Deployment, &sender, |project| &mut project.deployments) => Err(error),
+            error = self.watch(Kind::Job, &sender, |project| &mut project.jobs) => Err(error),
+            error = self.watch(Kind::Pod, &sender, |project| &mut project.pods) => Err(error),
+        }
+    }
+
+    async fn watch(
+        &self,
+        kind: Kind,
+        sender: &watch::Sender<WatchedProject>,
+        place: fn(&mut WatchedProject) -> &mut WatchedObjects,
+    ) -> CliError {
+        let keep = |watched: &WatchedObjects| {
+            sender.send_modify(|project| place(project).clone_from(watched));
+            None::<Infallible>
+        };
+        let Err(error) = waiting::until_all(self.connection, kind, &stored::query(self.namespace), keep).await;
+        error
+    }
+
+    async fn drive(
+        &self,
+        groups: &[ServiceGroup<'_>],
+        mut watched: watch::Receiver<WatchedProject>,
+    ) -> (Vec<GroupStage>, WatchedProject) {
+        let is_listed = |project: &WatchedProject| {
+            [&project.deployments, &project.jobs, &project.pods].iter().all(|objects| objects.revision > 0)
+        };
+        // The sender outlives this function, so the channel never fails.
+        let _ = watched.wait_for(is_listed).await;
+        let mut board =
+            StageBoard { groups, stages: vec![GroupStage::Due; groups.len()], line: ProgressLine::default() };
+        let mut applied: Vec<Option<AppliedGroup>> = groups.iter().map(|_| None).collect();
+        let (mut uploads, mut uploaded) = (FuturesUnordered::new(), BTreeSet::new());
+        let mut deadline = waiting::deadline(self.timeout);
+        loop {
+            let project = watched.borrow_and_update().clone();
+            let mut due = Vec::new();
+            for (position, group) in groups.iter().enumerate() {
+                let stage = match &applied[position] {
+                    _ if board.stages[position].is_final() => continue,
+                    Some(applied) => stages::after_apply(applied, &project),
+                    None => stages::before_apply(group, groups, &board.stages, &project),
+                };
+                if stage == GroupStage::Due {
+                    due.push(position);
+                } else if let Some(pod) = project.awaiting_upload(group).filter(|_| applied[position].is_some()) {
+                    let new = group.uploads.iter().filter(|upload| uploaded.insert(upload.volume.clone()));
+                    uploads.extend(new.map(|upload| self.upload(position, pod.name().to_owned(), upload)));
+                }
+                board.set(position, stage);
+            }
+            board.line.clear();
+            if board.stages.iter().all(GroupStage::is_final) {
+                return (board.stages, project);
+            }
+            let results = join_all(due.iter().map(|position| self.apply_group(&groups[*position]))).await;
+            for (position, result) in due.iter().zip(results) {
+                match result {
+                    Ok(group) => applied[*position] = Some(group),
+                    Err(error) => board.set(*position, GroupStage::Failed(error.sentence())),
+                }
+            }
+            if !due.is_empty() {
+                continue;
+            }
+            board.show_open();
+            tokio::select! {
+                _ = watched.changed() => {}
+                Some((position, result)) = uploads.next() => {
+                    deadline = waiting::deadline(self.timeout);
+                    if let Err(why) = result {
+                        board.set(position, GroupStage::Failed(why));
+                    }
+                }
+                () = sleep_until(deadline), if uploads.is_empty() => board.give_up(self.timeout),
+            }
+        }
+    }
+
+    async fn upload(&self, position: usize, pod: String, upload: &PlannedUpload) -> (usize, Result<(), String>) {
+        let PlannedUpload { directory, volume } = upload;
+        let sent = cp::upload_to_volume(&self.connection.client, self.namespace, &pod, volume, directory).await;
+        (position, sent.map_err(|error| format!("has not got {}: {}", directory.display(), error.sentence())))
+    }
+
+    /// The last lines of the container that has made a group fail. Empty if there are none.
+    pub async fn last_lines(&self, group: &ServiceGroup<'_>, project: &WatchedProject) -> Vec<String> {
+        let watched = project.workloads(group.workload.kind_of());
+        let Some(workload) = watched.by_name.get(&group.workload.meta().name) else { return Vec::new() };
+        if release::failure(workload).is_some() {
+            return releases::last_lines(self.connection, workload).await;
+        }
+        let containers = project.pods_of(workload).flat_map(|pod| statuses(pod).map(move |container| (pod, container)));
+        let unready = containers.filter(|(_, container)| !container.ready).last();
+        let Some((pod, container)) = unready else { return Vec::new() };
+        let request = LogsRequest {
+            namespace: self.namespace.to_owned(),
+            pod: pod.name().to_owned(),
+            container: container.name.clone(),
+            tail_lines: Some(LAST_LINES),
+            ..LogsRequest::default()
+        };
+        releases::quoted_log(self.connection, request, &container.name).await
+    }
+}
+
+/// The stage of each group, and its display. A terminal gets one line for all open groups, which changes. Any other
+/// output gets a line for each change.
+struct StageBoard<'a> {
+    groups: &'a [ServiceGroup<'a>],
+    stages: Vec<GroupStage>,
+    line: ProgressLine,
+}
+
+impl StageBoard<'_> {
+    fn set(&mut self, position: usize, stage: GroupStage) {
+        let is_new = stage.text() != self.stages[position].text();
+        if is_new && (stage.is_final() || !ProgressLine::has_terminal()) {
+            // The error of the command has the cause.
+            let state = if matches!(stage, GroupStage::Failed(_)) { "has failed" } else { stage.text() };
+            self.line.clear();
+            print_progress!("{}: {}", text::line(&self.groups[position].title), text::line(state));
+        }
+        self.stages[position] = stage;
+    }
+
+    fn show_open(&mut self) {
+        let open = self.groups.iter().zip(&self.stages).filter(|(_, stage)| !stage.is_final());
+        let parts: Vec<String> = open.map(|(group, stage)| format!("{}: {}", group.title, stage.text())).collect();
+        self.line.show(&text::line(&parts.join(" | ")));
+    }
+
+    fn give_up(&mut self, timeout: Duration) {
+        for position in 0..self.stages.len() {
+            let why = format!("is not ready after {} s: {}", timeout.as_secs(), self.stages[position].text());
+            if !self.stages[position].is_final() {
+                self.set(position, GroupStage::Failed(why));
+            }
+        }
+    }
+}

@@ -1,0 +1,234 @@
+//! Decides where each image of `compose up` comes from, builds it, and loads it if the cluster lacks it. A pod names a
+//! loaded image by its id, so a new build is a new release.
+
+use std::collections::BTreeSet;
+use std::path::PathBuf;
+
+use clap::Args;
+use futures_util::future::join_all;
+use minipod_client::{ClientError, Query};
+use minipod_cluster_images::ClusterImage;
+use minipod_compose::{PinnedImages, PlannedService};
+use minipod_compose_file::ComposeProject;
+use minipod_proto::v1::{Node, Object};
+use minipod_proto::{Kind, images, templates};
+
+use super::engine::{BuildCall, EngineImage, ImageEngine};
+use crate::commands::image;
+use crate::connection::Connection;
+use crate::console::{print_progress, print_warning};
+use crate::error::CliError;
+use crate::view::text;
+
+#[derive(Debug, Args)]
+pub struct ImageArgs {
+    /// Build the images also if this machine has them. Use it after a change of your code.
+    #[arg(long)]
+    build: bool,
+    /// Build no image, even if it is missing.
+    #[arg(long, conflicts_with = "build")]
+    no_build: bool,
+    /// The program that builds and has your images, or none [default: docker, else podman].
+    #[arg(long, value_name = "PROGRAM", env = "MINIPOD_ENGINE")]
+    engine: Option<PathBuf>,
+}
+
+/// All that decides the origin of one image.
+#[derive(Debug, Default)]
+pub struct ImageFacts {
+    /// The service has `build`, and `--no-build` is absent.
+    pub may_build: bool,
+    /// `--build`, or `pull_policy: build`.
+    pub must_build: bool,
+    pub has_build: bool,
+    /// `pull_policy: always`.
+    pub must_pull: bool,
+    pub has_engine: bool,
+    pub local: Option<EngineImage>,
+    /// Only administrators may load images.
+    pub may_load: bool,
+    /// The reference of the version that the cluster has. For other users, that of the stored workload.
+    pub loaded: Option<String>,
+}
+
+#[derive(Debug, PartialEq, Eq)]
+pub enum ImageOrigin {
+    Build,
+    Engine(EngineImage),
+    /// The reference of a loaded version.
+    Cluster(String),
+    Registry,
+    /// The image must be built, and the user may not load it.
+    LacksRight,
+    LacksEngine,
+}
+
+impl ImageFacts {
+    pub fn origin(self) -> ImageOrigin {
+        // Without an engine or the right to load, the version of the last `up` is good enough.
+        let is_missing = self.loaded.is_none() || (self.has_engine && self.may_load);
+        let needs_build =
+            self.may_build && (self.must_build || (is_missing && (self.local.is_none() || !self.may_load)));
+        match self.local {
+            _ if needs_build && !self.may_load => ImageOrigin::LacksRight,
+            _ if needs_build && !self.has_engine => ImageOrigin::LacksEngine,
+            _ if needs_build => ImageOrigin::Build,
+            _ if self.must_pull && !self.has_build => ImageOrigin::Registry,
+            Some(local) if self.may_load && (self.has_build || !local.is_in_registry) => ImageOrigin::Engine(local),
+            _ => self.loaded.map_or(ImageOrigin::Registry, ImageOrigin::Cluster),
+        }
+    }
+}
+
+/// The images of a project after the builds. The cluster has not changed yet.
+pub struct PreparedImages {
+    engine: Option<ImageEngine>,
+    /// The name in the file, and the engine's image.
+    of_engine: Vec<(String, EngineImage)>,
+    pinned: PinnedImages,
+}
+
+/// Finds the images of these services, and builds the missing ones.
+pub async fn prepare(
+    connection: &Connection,
+    project: &ComposeProject,
+    all: Vec<&PlannedService>,
+    stored: &[Object],
+    options: &ImageArgs,
+) -> Result<PreparedImages, CliError> {
+    // Several services may share an image that one of them builds. An image can be the context of another one.
+    let (mut services, mut names) = (all.clone(), BTreeSet::new());
+    services.sort_by_key(|service| {
+        service.build.as_ref().map_or(usize::MAX, |build| build.value.additional_contexts.len())
+    });
+    services.retain(|service| !service.image.contains('@') && names.insert(service.image.clone()));
+    let names: Vec<&str> = services.iter().map(|service| service.image.as_str()).collect();
+    let engine = ImageEngine::find(options.engine.as_deref()).filter(|_| !names.is_empty());
+    let local = engine.as_ref().map_or_else(|| vec![None; names.len()], |engine| engine.inspect(&names));
+    let in_cluster = join_all(names.iter().map(|name| loaded_version(connection, name, stored))).await;
+
+    let mut prepared = PreparedImages { engine, of_engine: Vec::new(), pinned: PinnedImages::new() };
+    let mut builds = Vec::new();
+    for ((service, local), in_cluster) in services.into_iter().zip(local).zip(in_cluster) {
+        let (may_load, loaded) = in_cluster?;
+        let written = project.services.get(&service.name).and_then(|written| written.pull_policy.as_ref());
+        let policy = written.map(|policy| policy.value.as_str());
+        let has_build = service.build.is_some();
+        let facts = ImageFacts {
+            may_build: has_build && !options.no_build,
+            must_build: options.build || policy == Some("build"),
+            has_build,
+            must_pull: policy == Some("always"),
+            has_engine: prepared.engine.is_some(),
+            local,
+            may_load,
+            loaded,
+        };
+        let (name, hint) = (&service.name, "push the image to a registry, name it in `image`, and add --no-build");
+        match facts.origin() {
+            ImageOrigin::Build => builds.push(service),
+            ImageOrigin::Engine(local) => prepared.of_engine.push((service.image.clone(), local)),
+            ImageOrigin::Cluster(reference) => drop(prepared.pinned.insert(service.image.clone(), reference)),
+            ImageOrigin::Registry => {}
+            ImageOrigin::LacksRight => {
+                let message = format!("the service {name} has `build`, and only administrators may load images");
+                return Err(CliError::failed(message, hint));
+            }
+            ImageOrigin::LacksEngine => {
+                let message = format!("the service {name} has `build`, which needs docker or podman");
+                return Err(CliError::failed(message, format!("install one of them; or {hint}")));
+            }
+        }
+    }
+    if let Some(engine) = prepared.engine.as_ref().filter(|_| !builds.is_empty()) {
+        let of_nodes = platform_of_nodes(connection).await;
+        for service in builds {
+            let built = build(engine, project, service, of_nodes.as_deref(), &all)?;
+            prepared.of_engine.push((service.image.clone(), built));
+        }
+    }
+    Ok(prepared)
+}
+
+fn build(
+    engine: &ImageEngine,
+    project: &ComposeProject,
+    service: &PlannedService,
+    platform_of_nodes: Option<&str>,
+    all: &[&PlannedService],
+) -> Result<EngineImage, CliError> {
+    let (image, build) = (service.image.as_str(), service.build.clone().unwrap_or_default().value);
+    let written = project.services.get(&service.name).and_then(|written| written.platform.as_ref());
+    let platform = written.map(|platform| platform.value.as_str()).or(platform_of_nodes);
+    let image_of = |name: &str| all.iter().find(|other| other.name == name).map(|other| other.image.as_str());
+    print_progress!("{}: builds the image {}", text::line(&service.name), text::line(image));
+    engine.build(image, &BuildCall::new(project, (image, &build), platform, image_of))?;
+    engine.inspect(&[image]).pop().flatten().ok_or_else(|| {
+        let hint = "a builder in a container keeps its results: choose another with `docker buildx use default`";
+        CliError::failed(format!("this machine lacks the image {image} after its build"), hint)
+    })
+}
+
+/// Whether the user may load images, and [`ImageFacts::loaded`].
+async fn loaded_version(
+    connection: &Connection,
+    name: &str,
+    stored: &[Object],
+) -> Result<(bool, Option<String>), CliError> {
+    match connection.client.get_object(Kind::ClusterImage, "", &minipod_cluster_images::object_name(name)).await {
+        Ok(object) => {
+            let image = ClusterImage::read(&object).unwrap_or_default();
+            // Versions of different loads have no id that nodes of all architectures understand.
+            let current = image.named_by(name);
+            let first = current.first().filter(|first| current.iter().all(|version| version.load == first.load));
+            Ok((true, first.map(|version| format!("{name}@{}", version.id))))
+        }
+        Err(ClientError::NotFound { .. }) => Ok((true, None)),
+        // An API server of an earlier release does not know the kind.
+        Err(ClientError::Invalid { .. }) => Ok((true, stored_reference(name, stored))),
+        Err(ClientError::Denied { .. }) => Ok((false, stored_reference(name, stored))),
+        Err(error) => Err(error.into()),
+    }
+}
+
+/// The reference with an id that an earlier `up` has given this image.
+fn stored_reference(name: &str, stored: &[Object]) -> Option<String> {
+    let containers = stored.iter().filter_map(templates::pod_of).flat_map(|pod| pod.spec().containers.clone());
+    containers.map(|container| container.image).find(|reference| {
+        let pinned = reference.split_once('@').map(|(pinned, _)| pinned.strip_prefix("localhost/").unwrap_or(pinned));
+        pinned.is_some_and(|pinned| images::key(pinned) == images::key(name))
+    })
+}
+
+/// The platform to build for, if no node has the architecture of this machine.
+async fn platform_of_nodes(connection: &Connection) -> Option<String> {
+    let nodes = connection.client.list::<Node>(&Query::all()).await.ok()?.items;
+    let infos = nodes.iter().filter_map(|node| node.status().node_info.as_ref());
+    let architectures: BTreeSet<&str> =
+        infos.map(|info| info.architecture.as_str()).filter(|name| !name.is_empty()).collect();
+    let own = if cfg!(target_arch = "aarch64") { "arm64" } else { "amd64" };
+    if architectures.len() > 1 {
+        print_warning!("the nodes have several architectures, and a built image runs only on one of them");
+    }
+    architectures.first().filter(|_| !architectures.contains(own)).map(|architecture| format!("linux/{architecture}"))
+}
+
+impl PreparedImages {
+    /// Loads the engine's images that the cluster lacks, and returns the references of all loaded images.
+    pub async fn load(mut self, connection: &Connection) -> Result<PinnedImages, CliError> {
+        let Some(engine) = &self.engine else { return Ok(self.pinned) };
+        for (name, local) in self.of_engine {
+            let id = match image::cluster_id_of(&connection.client, &local.name, &local.digest).await {
+                Some(id) => id,
+                None => {
+                    let loaded = engine.load(&connection.client, &local.name).await?;
+                    print_progress!("image {} loaded: {} sent", text::line(&local.name), text::size(loaded.sent_bytes));
+                    let missing = || CliError::FailedWithoutHint(format!("the archive of {name} has no image"));
+                    loaded.images.into_iter().next().ok_or_else(missing)?.id
+                }
+            };
+            self.pinned.insert(name, format!("{}@{id}", local.name));
+        }
+        Ok(self.pinned)
+    }
+}

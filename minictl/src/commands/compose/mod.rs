@@ -1,0 +1,51 @@
+//! `compose`: runs the services of a compose file. `minipod_compose` translates the file, and this module brings the
+//! result to a cluster.
+//!
+//! [`changes`] decides what `up` applies and removes, and [`stages`] what each service waits for. [`up`] and [`follow`]
+//! perform these decisions.
+
+mod changes;
+mod config;
+mod down;
+mod engine;
+mod follow;
+mod images;
+mod project;
+mod stages;
+mod stored;
+#[cfg(test)]
+mod tests;
+mod up;
+
+use clap::{Args, Subcommand};
+
+use crate::connection::{self, ConnectionArgs};
+use crate::error::CliError;
+
+#[derive(Debug, Args)]
+pub struct ComposeArgs {
+    #[command(flatten)]
+    project: project::ProjectArgs,
+    #[command(subcommand)]
+    command: ComposeCommand,
+}
+
+#[derive(Debug, Subcommand)]
+enum ComposeCommand {
+    /// Build and start the services, wait until they work, and remove what the file has lost.
+    Up(up::ComposeUpArgs),
+    /// Remove the services. Their data stays, unless you add --volumes.
+    Down(down::ComposeDownArgs),
+    /// Print the objects that `up` applies. It needs no cluster.
+    Config(config::ComposeConfigArgs),
+}
+
+/// Runs a subcommand.
+pub async fn run(args: &ConnectionArgs, options: &ComposeArgs) -> Result<(), CliError> {
+    let project = options.project.options(args)?;
+    match &options.command {
+        ComposeCommand::Up(options) => up::run(&connection::open(args)?, project, options).await,
+        ComposeCommand::Down(options) => down::run(&connection::open(args)?, &project, options).await,
+        ComposeCommand::Config(options) => config::run(project, options),
+    }
+}

@@ -1,0 +1,115 @@
+//! Reads a project from the files and the variables of this machine.
+
+use std::fs::File;
+use std::io::{self, Read};
+use std::os::unix::fs::PermissionsExt;
+use std::path::{Path, PathBuf};
+
+use clap::Args;
+use minipod_compose::{ComposePlan, LocalEntry, LocalFiles, PinnedImages, object_name};
+use minipod_compose_file::{ComposeInputs, ComposeOptions, ComposeProblems, ComposeProject, MAX_FILE_BYTES};
+
+use crate::connection::ConnectionArgs;
+use crate::console::{print_note, print_warning};
+use crate::error::CliError;
+
+#[derive(Debug, Args)]
+#[command(next_help_heading = "Project")]
+pub struct ProjectArgs {
+    /// A compose file, or - for standard input; may be given several times [default: COMPOSE_FILE, else compose.yaml
+    /// with its override file].
+    #[arg(short = 'f', long = "file", global = true, value_name = "FILE")]
+    compose_files: Vec<PathBuf>,
+    /// The name of the project and of its namespace; --namespace means the same [default: COMPOSE_PROJECT_NAME, else
+    /// `name` in the file, else the directory's name].
+    #[arg(short = 'p', long, global = true, value_name = "NAME")]
+    project_name: Option<String>,
+    /// Also take the services of this profile; may be given several times [default: COMPOSE_PROFILES].
+    #[arg(long = "profile", global = true, value_name = "NAME")]
+    profiles: Vec<String>,
+    /// A file with variables; may be given several times [default: COMPOSE_ENV_FILES, else .env].
+    #[arg(long = "env-file", global = true, value_name = "FILE")]
+    env_files: Vec<PathBuf>,
+    /// The directory at which relative paths begin [default: that of the first file].
+    #[arg(long, global = true, value_name = "DIRECTORY")]
+    project_directory: Option<PathBuf>,
+}
+
+impl ProjectArgs {
+    pub fn options(&self, connection: &ConnectionArgs) -> Result<ComposeOptions, CliError> {
+        let namespace = connection.namespace.as_ref().filter(|namespace| !namespace.is_empty());
+        if let Some((project, namespace)) = self.project_name.as_ref().zip(namespace)
+            && object_name(project) != *namespace
+        {
+            let message = format!("the project {project:?} cannot have the namespace {namespace:?}");
+            return Err(CliError::usage(message, "a project's name is its namespace: give only one of -p and -n"));
+        }
+        Ok(ComposeOptions {
+            working_directory: std::env::current_dir().map_err(CliError::file("find", "the working directory"))?,
+            files: self.compose_files.clone(),
+            project_name: self.project_name.as_ref().or(namespace).cloned(),
+            project_directory: self.project_directory.clone(),
+            env_files: self.env_files.clone(),
+            profiles: self.profiles.clone(),
+            services: Vec::new(),
+        })
+    }
+}
+
+struct ThisMachine;
+
+impl ComposeInputs for ThisMachine {
+    fn read(&self, path: &Path) -> io::Result<Vec<u8>> {
+        let input: Box<dyn Read> = if path == "-" { Box::new(io::stdin()) } else { Box::new(File::open(path)?) };
+        let mut bytes = Vec::new();
+        input.take(MAX_FILE_BYTES as u64 + 1).read_to_end(&mut bytes)?;
+        Ok(bytes)
+    }
+
+    fn variable(&self, name: &str) -> Option<String> {
+        std::env::var(name).ok()
+    }
+}
+
+impl LocalFiles for ThisMachine {
+    fn describe(&self, path: &Path) -> io::Result<LocalEntry> {
+        let found = std::fs::metadata(path)?;
+        Ok(if found.is_file() {
+            LocalEntry::File { size_bytes: found.len(), mode: found.permissions().mode() & 0o777 }
+        } else if found.is_dir() {
+            LocalEntry::Directory
+        } else {
+            LocalEntry::Special
+        })
+    }
+
+    fn list(&self, directory: &Path) -> io::Result<Vec<PathBuf>> {
+        std::fs::read_dir(directory)?.map(|entry| Ok(entry?.path())).collect()
+    }
+
+    fn read(&self, file: &Path) -> io::Result<Vec<u8>> {
+        std::fs::read(file)
+    }
+}
+
+/// Reads and translates a project with the images' names of its file. Prints the warnings and notes.
+pub fn read(options: &ComposeOptions) -> Result<(ComposeProject, ComposePlan), CliError> {
+    let project = minipod_compose_file::load_project(options, &ThisMachine).map_err(refusal)?;
+    project.warnings.iter().for_each(|warning| print_warning!("{warning}"));
+    let plan = translate(&project, &PinnedImages::new())?;
+    plan.notes.iter().for_each(|note| print_note!("{note}"));
+    Ok((project, plan))
+}
+
+pub fn translate(project: &ComposeProject, images: &PinnedImages) -> Result<ComposePlan, CliError> {
+    minipod_compose::translate(project, &ThisMachine, images).map_err(refusal)
+}
+
+/// The namespace of a project whose services may have problems.
+pub fn namespace(options: &ComposeOptions) -> Result<String, CliError> {
+    Ok(object_name(&minipod_compose_file::project_name(options, &ThisMachine).map_err(refusal)?))
+}
+
+pub fn refusal(problems: ComposeProblems) -> CliError {
+    CliError::failed(problems.to_string(), "nothing was changed; correct this and try again")
+}

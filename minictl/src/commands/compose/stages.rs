@@ -1,0 +1,224 @@
+//! Decides how far each service of `compose up` is, from the watched objects. No I/O.
+
+use minipod_api_types::Deployment;
+use minipod_compose_file::DependencyCondition;
+use minipod_proto::releases::{ReleasePhase, ReleaseVerdict};
+use minipod_proto::sleep::Sleeping;
+use minipod_proto::v1::{Object, Pod};
+use minipod_proto::{Kind, Resource, claims, fill};
+
+use super::changes::{ServiceGroup, job_failure};
+use super::stored::service_of;
+use crate::container_states::{ended_state, is_running, statuses, waiting_state};
+use crate::fields;
+use crate::view::progress::{self, UpdateProgress};
+use crate::view::{release, why};
+use crate::waiting::WatchedObjects;
+
+/// The reasons with which a container waits for an image that it cannot get. A Job does not fail for them.
+const LACKS_IMAGE: [&str; 3] = ["ImagePullBackOff", "ErrImageNeverPull", "InvalidImageName"];
+
+/// The workloads and the pods of a project.
+#[derive(Clone, Default)]
+pub struct WatchedProject {
+    pub deployments: WatchedObjects,
+    pub jobs: WatchedObjects,
+    pub pods: WatchedObjects,
+}
+
+impl WatchedProject {
+    pub fn workloads(&self, kind: Option<Kind>) -> &WatchedObjects {
+        if kind == Some(Kind::Job) { &self.jobs } else { &self.deployments }
+    }
+
+    fn all_pods(&self) -> impl Iterator<Item = &Pod> {
+        self.pods.by_name.values().filter_map(|pod| pod.as_pod())
+    }
+
+    /// The pods of a workload's newest revision that are not ending.
+    pub fn pods_of<'a>(&'a self, workload: &'a Object) -> impl Iterator<Item = &'a Pod> {
+        let (meta, verdict) = (workload.meta(), ReleaseVerdict::of(workload.meta()));
+        self.all_pods().filter(move |pod| {
+            let Some(owner) = pod.meta().controller().filter(|_| !pod.is_terminating()) else { return false };
+            match &verdict {
+                Some(verdict) => owner.name == verdict.set,
+                None if workload.kind_of() == Some(Kind::Job) => owner.uid == meta.uid,
+                None => service_of(pod.meta()) == Some(meta.name.as_str()),
+            }
+        })
+    }
+
+    /// A pod that has outlived its workload, and that has the name or a claim of this group.
+    fn predecessor_of(&self, group: &ServiceGroup) -> Option<&Pod> {
+        self.all_pods().filter(|pod| !pod.is_terminal()).find(|pod| {
+            let (Some(owner), Some(service)) = (pod.meta().controller(), service_of(pod.meta())) else { return false };
+            !self.workloads(Kind::from_name(&owner.kind)).by_name.contains_key(service)
+                && (service == group.workload.meta().name
+                    || claims::of_pod(pod).iter().any(|claim| group.claims.contains(*claim)))
+        })
+    }
+
+    /// A pod of this group that waits for the first content of a volume.
+    pub fn awaiting_upload(&self, group: &ServiceGroup) -> Option<&Pod> {
+        let mut own = self.all_pods().filter(|pod| service_of(pod.meta()) == Some(group.workload.meta().name.as_str()));
+        own.find(|pod| !pod.is_terminating() && waits_with(pod, &[fill::AWAITS_UPLOAD]))
+    }
+}
+
+/// The objects of a group as the API server has returned them.
+pub struct AppliedGroup {
+    pub workload: Object,
+    pub needs: Vec<Object>,
+}
+
+/// How far a group is. Each text is the end of a sentence about the group.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum GroupStage {
+    /// Its objects must not be applied yet.
+    Waiting(String),
+    /// Its objects are to be applied now.
+    Due,
+    Starting(String),
+    /// A container of its present template runs or has run.
+    Started(String),
+    /// All its new pods are ready, and the release has no verdict yet.
+    Healthy,
+    Done(&'static str),
+    Failed(String),
+    /// A dependency has failed, so the group stays as it was.
+    Skipped(String),
+}
+
+impl GroupStage {
+    pub fn is_final(&self) -> bool {
+        matches!(self, GroupStage::Done(_) | GroupStage::Failed(_) | GroupStage::Skipped(_))
+    }
+
+    pub fn text(&self) -> &str {
+        match self {
+            GroupStage::Due => "starts",
+            GroupStage::Healthy => "is ready, and is watched for faults",
+            GroupStage::Done(text) => text,
+            GroupStage::Waiting(text)
+            | GroupStage::Starting(text)
+            | GroupStage::Started(text)
+            | GroupStage::Failed(text)
+            | GroupStage::Skipped(text) => text,
+        }
+    }
+
+    fn meets(&self, condition: DependencyCondition) -> bool {
+        match self {
+            GroupStage::Done(_) => true,
+            GroupStage::Healthy => condition != DependencyCondition::CompletedSuccessfully,
+            GroupStage::Started(_) => condition == DependencyCondition::Started,
+            _ => false,
+        }
+    }
+}
+
+/// The stage of a group that is not applied yet. `stages` are those of `groups`.
+pub fn before_apply(
+    group: &ServiceGroup,
+    groups: &[ServiceGroup],
+    stages: &[GroupStage],
+    project: &WatchedProject,
+) -> GroupStage {
+    let mut open = Vec::new();
+    for awaited in &group.waits_for {
+        let (title, stage) = (&groups[awaited.position].title, &stages[awaited.position]);
+        match stage {
+            _ if stage.meets(awaited.condition) => {}
+            _ if !stage.is_final() => open.push(title.as_str()),
+            _ if awaited.is_required => {
+                return GroupStage::Skipped(format!("is left as it was, because it needs {title}"));
+            }
+            _ => {}
+        }
+    }
+    match project.predecessor_of(group) {
+        _ if !open.is_empty() => GroupStage::Waiting(format!("waits for {}", open.join(", "))),
+        Some(pod) => GroupStage::Waiting(format!("waits for the end of pod {}", pod.name())),
+        None => GroupStage::Due,
+    }
+}
+
+/// The stage of a group that is applied.
+pub fn after_apply(applied: &AppliedGroup, project: &WatchedProject) -> GroupStage {
+    let (written, watched) = (applied.workload.meta(), project.workloads(applied.workload.kind_of()));
+    if watched.revision < written.resource_version.parse().unwrap_or(0) {
+        return GroupStage::Starting("starts".to_owned());
+    }
+    let Some(workload) = watched.by_name.get(&written.name) else {
+        return GroupStage::Failed("was deleted".to_owned());
+    };
+    let pods: Vec<&Pod> = project.pods_of(workload).collect();
+    if workload.kind_of() == Some(Kind::Job) {
+        of_job(workload, &pods)
+    } else {
+        of_deployment(workload, &applied.needs, &pods)
+    }
+}
+
+fn of_job(job: &Object, pods: &[&Pod]) -> GroupStage {
+    if fields::conditions(job).iter().any(|end| end.r#type == "Complete" && end.status == "True") {
+        return GroupStage::Done("is complete");
+    }
+    match job_failure(job) {
+        Some(cause) => GroupStage::Failed(format!("has failed: {}", trouble(pods).unwrap_or(cause))),
+        None => lack_of_image(pods).unwrap_or_else(|| under_way(pods, "is not complete yet".to_owned())),
+    }
+}
+
+fn of_deployment(object: &Object, needs: &[Object], pods: &[&Pod]) -> GroupStage {
+    let Deployment { spec, status, .. } = Deployment::of(object);
+    let is_seen = status.observed_generation >= object.meta().generation
+        && !release::awaits_changes(object)
+        && needs.iter().all(|source| release::has_seen(object, source));
+    if !is_seen {
+        return GroupStage::Starting("starts".to_owned());
+    }
+    let phase = ReleaseVerdict::of(object.meta()).map(|verdict| verdict.phase);
+    let is_released = phase.is_none_or(|phase| phase == ReleasePhase::Released);
+    let sleep = Sleeping::of(&object.to_json()["status"]).map(|sleeping| sleeping.state);
+    if is_released && sleep.is_some_and(|state| state.is_asleep() || state.is_stopping()) {
+        return GroupStage::Done("sleeps");
+    }
+    match progress::of(object) {
+        UpdateProgress::Done => GroupStage::Done("is ready"),
+        UpdateProgress::Stuck(_) if phase == Some(ReleasePhase::GoingBack) => {
+            GroupStage::Starting("has failed, and goes back".to_owned())
+        }
+        UpdateProgress::Stuck(why) => GroupStage::Failed(why),
+        UpdateProgress::Going(_)
+            if status.updated_replicas == status.replicas && status.ready_replicas >= spec.replicas =>
+        {
+            GroupStage::Healthy
+        }
+        // No controller judges the pods after a release has ended.
+        UpdateProgress::Going(state) => {
+            lack_of_image(pods).filter(|_| is_released).unwrap_or_else(|| under_way(pods, state))
+        }
+    }
+}
+
+fn under_way(pods: &[&Pod], state: String) -> GroupStage {
+    let has_started = pods
+        .iter()
+        .flat_map(|pod| &pod.status().container_statuses)
+        .any(|container| is_running(container) || ended_state(container).is_some() || container.restart_count > 0);
+    let state = trouble(pods).unwrap_or(state);
+    if has_started { GroupStage::Started(state) } else { GroupStage::Starting(state) }
+}
+
+fn lack_of_image(pods: &[&Pod]) -> Option<GroupStage> {
+    trouble(&[pods.iter().copied().find(|pod| waits_with(pod, &LACKS_IMAGE))?]).map(GroupStage::Failed)
+}
+
+fn trouble(pods: &[&Pod]) -> Option<String> {
+    pods.iter().find_map(|pod| Some(format!("pod {} {}", pod.name(), why::trouble(pod)?.trim_end())))
+}
+
+fn waits_with(pod: &Pod, reasons: &[&str]) -> bool {
+    statuses(pod).filter_map(waiting_state).any(|waiting| reasons.contains(&waiting.reason.as_str()))
+}

@@ -1,0 +1,66 @@
+//! Finds and removes the objects that a project has in the cluster.
+
+use std::time::Duration;
+
+use futures_util::future::try_join_all;
+use minipod_client::{ClientError, DeleteOptions, Query};
+use minipod_compose::{PROJECT_LABEL, REMOVABLE_KINDS, SERVICE_LABEL};
+use minipod_proto::Kind;
+use minipod_proto::v1::{Object, ObjectMeta};
+
+use crate::connection::Connection;
+use crate::console::print_progress;
+use crate::error::{CliError, if_found};
+use crate::{objects, waiting};
+
+/// All objects with the project's label.
+pub fn query(namespace: &str) -> Query {
+    Query::namespace(namespace).with_labels(format!("{PROJECT_LABEL}={namespace}"))
+}
+
+/// The value of [`SERVICE_LABEL`].
+pub fn service_of(meta: &ObjectMeta) -> Option<&str> {
+    meta.labels.get(SERVICE_LABEL).map(String::as_str)
+}
+
+/// The project's objects in the order of their removal, with the claims last. The user must be allowed to list each kind
+/// that `is_needed`.
+pub async fn list(
+    connection: &Connection,
+    namespace: &str,
+    is_needed: impl Fn(Kind) -> bool,
+) -> Result<Vec<Object>, CliError> {
+    let (query, is_needed) = (&query(namespace), &is_needed);
+    let lists = REMOVABLE_KINDS.into_iter().chain([Kind::PersistentVolumeClaim]).map(|kind| async move {
+        match connection.client.list_objects(kind, query).await {
+            Err(ClientError::Denied { .. }) if !is_needed(kind) => Ok(Vec::new()),
+            listed => listed.map(|list| list.items),
+        }
+    });
+    // Controllers copy labels to their own objects.
+    let all = try_join_all(lists).await?.into_iter().flatten();
+    Ok(all.filter(|object| object.meta().owner_references.is_empty()).collect())
+}
+
+/// Deletes objects in their order, and waits until they are gone. A newer object of the same name stays.
+pub async fn remove(connection: &Connection, stored: &[&Object], timeout: Duration) -> Result<(), CliError> {
+    let mut ending = Vec::new();
+    for object in stored {
+        let (kind, meta) = (object.kind_of().unwrap_or(Kind::Custom), object.meta());
+        let only_this = DeleteOptions { uid: meta.uid.clone(), ..DeleteOptions::default() };
+        match if_found(connection.client.delete_object(kind, &meta.namespace, &meta.name, &only_this).await)? {
+            Some((_, false)) => ending.push((kind, object)),
+            _ => print_progress!("{} deleted", objects::name(object)),
+        }
+    }
+    let deadline = waiting::deadline(timeout);
+    for (kind, object) in ending {
+        let name = objects::name(object);
+        if waiting::for_deletion(connection, kind, object.meta(), deadline).await?.is_some() {
+            let message = format!("{name} is not gone after {} s", timeout.as_secs());
+            return Err(CliError::failed(message, format!("see: minictl why {name} -n {}", object.meta().namespace)));
+        }
+        print_progress!("{name} deleted");
+    }
+    Ok(())
+}

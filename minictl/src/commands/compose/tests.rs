@@ -1,0 +1,315 @@
+//! Tables for the decisions of `compose up`.
+
+use std::io;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+use minipod_compose::{ComposePlan, LocalEntry, LocalFiles, PinnedImages};
+use minipod_compose_file::{ComposeOptions, ComposeProject, InputsInMemory, load_project};
+use minipod_proto::v1::Object;
+use minipod_proto::{Kind, releases};
+use serde_json::{Value, json};
+
+use super::changes::{ProjectChanges, ServiceChoice, needs_new_service};
+use super::engine::{BuildCall, EngineImage, find_inspected};
+use super::images::{ImageFacts, ImageOrigin};
+use super::stages::{AppliedGroup, GroupStage, WatchedProject, after_apply, before_apply};
+use crate::objects;
+
+const DB: &str = "db: {image: db, volumes: ['data:/data']}";
+const MIGRATE: &str = "migrate: {image: app, depends_on: [db]}";
+const WEB: &str = "web: {image: app, depends_on: {migrate: {condition: service_completed_successfully}}}";
+
+struct NoFiles;
+
+impl LocalFiles for NoFiles {
+    fn describe(&self, _: &Path) -> io::Result<LocalEntry> {
+        Err(io::ErrorKind::NotFound.into())
+    }
+
+    fn list(&self, _: &Path) -> io::Result<Vec<PathBuf>> {
+        Err(io::ErrorKind::NotFound.into())
+    }
+
+    fn read(&self, _: &Path) -> io::Result<Vec<u8>> {
+        Err(io::ErrorKind::NotFound.into())
+    }
+}
+
+fn project(services: &[&str]) -> ComposeProject {
+    let rest = "volumes: {data: {}}\nsecrets: {key: {environment: KEY}}";
+    let text = format!("services:\n  {}\n{rest}\n", services.join("\n  "));
+    let files = [("/shop/compose.yaml".into(), text.into_bytes())].into();
+    let inputs = InputsInMemory { files, variables: [("KEY".to_owned(), "sesame".to_owned())].into() };
+    let options = ComposeOptions { working_directory: "/shop".into(), ..ComposeOptions::default() };
+    load_project(&options, &inputs).unwrap_or_else(|problems| panic!("{problems}"))
+}
+
+fn plan(services: &[&str]) -> ComposePlan {
+    let plan = minipod_compose::translate(&project(services), &NoFiles, &PinnedImages::new());
+    plan.unwrap_or_else(|problems| panic!("{problems}"))
+}
+
+fn stored_by(services: &[&str]) -> Vec<Object> {
+    let objects = plan(services).objects.into_iter().map(|planned| planned.object);
+    objects.filter(|object| object.kind_of() != Some(Kind::Namespace)).collect()
+}
+
+fn named(objects: &[Object], name: &str) -> Object {
+    objects.iter().find(|object| objects::name(object) == name).unwrap_or_else(|| panic!("no {name}")).clone()
+}
+
+/// The sorted names, without the policies.
+fn names(objects: &[&Object]) -> String {
+    let mut names: Vec<String> = objects.iter().map(|object| objects::name(object)).collect();
+    names.retain(|name| !name.starts_with("networkpolicy/"));
+    names.sort();
+    names.join(" ")
+}
+
+fn patched(object: &Object, patch: &Value) -> Object {
+    let mut json = objects::json(object);
+    json_patch::merge(&mut json, patch);
+    Object::from_json(object.kind_of().expect("a kind"), json).expect("an object")
+}
+
+#[test]
+fn named_services_bring_their_dependencies() {
+    let plan = plan(&[WEB, MIGRATE, DB, "other: {image: app}"]);
+    for (name, with_dependencies, expected) in
+        [("web", true, "db migrate web"), ("web", false, "web"), ("db", true, "db")]
+    {
+        let choice = ServiceChoice::new(&plan, &[name.to_owned()], with_dependencies);
+        let groups = ProjectChanges::decide(&plan, &choice, &[], false).groups;
+        assert_eq!(groups.iter().map(|group| group.title.as_str()).collect::<Vec<_>>().join(" "), expected);
+        let has_claim = groups.iter().any(|group| names(&group.needs).contains("persistentvolumeclaim/data"));
+        assert_eq!(has_claim, expected.contains("db"), "{name}");
+    }
+}
+
+#[test]
+fn up_removes_only_what_the_file_has_lost() {
+    let (plain, tool) = ("web: {image: app}", "tool: {image: app, secrets: [key]}");
+    let inactive = "tool: {image: app, secrets: [key], profiles: [debug]}";
+    let (renamed, one_off) =
+        ("store: {image: db, volumes: ['data:/data']}", "web: {image: app, x-minipod: {one_off: true}}");
+    let new_job = "migrate: {image: app2, depends_on: [db]}";
+    // The files before and now, the named service, and the objects that are in the way, lost, and unused.
+    for (before, now, service, expected) in [
+        (&[DB, MIGRATE, WEB][..], &[DB, MIGRATE, WEB][..], None, ["", "", ""]),
+        (&[DB, MIGRATE, WEB], &[DB, new_job, WEB], None, ["job/migrate", "", ""]),
+        (&[DB, MIGRATE, WEB], &[DB, new_job, WEB], Some("db"), ["", "", ""]),
+        (&[DB, plain], &[plain], None, ["", "deployment/db service/db", "persistentvolumeclaim/data"]),
+        (&[DB, plain], &[plain], Some("web"), ["", "", ""]),
+        (&[DB], &[renamed], None, ["deployment/db", "service/db", ""]),
+        (&[plain], &[one_off], None, ["deployment/web", "", ""]),
+        (&[DB, plain, tool], &[plain, inactive], None, ["", "deployment/db service/db", ""]),
+    ] {
+        let (plan, stored) = (plan(now), stored_by(before));
+        let choice = ServiceChoice::new(&plan, &Vec::from_iter(service.map(str::to_owned)), true);
+        let changes = ProjectChanges::decide(&plan, &choice, &stored, false);
+        let found = [&changes.in_the_way, &changes.lost, &changes.unused_claims].map(|objects| names(objects));
+        assert_eq!(found, expected, "{before:?} to {now:?}");
+    }
+}
+
+#[test]
+fn a_job_runs_again_after_a_failure_or_by_force() {
+    let plan = plan(&[DB, MIGRATE, WEB]);
+    let (choice, job) = (ServiceChoice::new(&plan, &[], true), named(&stored_by(&[DB, MIGRATE, WEB]), "job/migrate"));
+    for (end, is_forced, expected) in
+        [("Complete", false, ""), ("Failed", false, "job/migrate"), ("Complete", true, "job/migrate")]
+    {
+        let stored = [patched(&job, &json!({"status": {"conditions": [{"type": end, "status": "True"}]}}))];
+        assert_eq!(names(&ProjectChanges::decide(&plan, &choice, &stored, is_forced).in_the_way), expected, "{end}");
+    }
+    let headless = named(&stored_by(&[DB]), "service/db");
+    let with_address = patched(&headless, &json!({"spec": {"clusterIP": "10.43.0.9"}}));
+    assert!(needs_new_service(&with_address, &headless) && !needs_new_service(&headless, &headless));
+}
+
+fn pod(service: &str, (kind, owner): (&str, &str), state: &Value) -> Object {
+    let json = json!({
+        "metadata": {
+            "name": "p",
+            "labels": {minipod_compose::SERVICE_LABEL: service},
+            "ownerReferences": [{"kind": kind, "name": owner, "controller": true}],
+        },
+        "spec": {"nodeName": "n", "volumes": [{"name": "v", "persistentVolumeClaim": {"claimName": "data"}}]},
+        "status": {"phase": "Running", "containerStatuses": [{"name": "c", "state": state}]},
+    });
+    Object::from_json(Kind::Pod, json).expect("a pod")
+}
+
+fn watched(objects: impl IntoIterator<Item = Object>) -> WatchedProject {
+    let mut project = WatchedProject::default();
+    for object in objects {
+        let place = match object.kind_of() {
+            Some(Kind::Pod) => &mut project.pods,
+            Some(Kind::Job) => &mut project.jobs,
+            _ => &mut project.deployments,
+        };
+        place.by_name.insert(object.meta().name.clone(), Arc::new(object));
+    }
+    project
+}
+
+fn variant(stage: &GroupStage) -> String {
+    format!("{stage:?}").split('(').next().unwrap_or_default().to_owned()
+}
+
+#[test]
+fn a_service_waits_for_the_condition_of_its_dependency() {
+    let [starting, started, failed] =
+        [GroupStage::Starting, GroupStage::Started, GroupStage::Failed].map(|make| make(String::new()));
+    for (awaited, stage, expected) in [
+        ("condition: service_started", &starting, "Waiting"),
+        ("condition: service_started", &started, "Due"),
+        ("condition: service_healthy", &started, "Waiting"),
+        ("condition: service_healthy", &GroupStage::Healthy, "Due"),
+        ("condition: service_healthy", &failed, "Skipped"),
+        ("condition: service_healthy, required: false", &failed, "Due"),
+    ] {
+        let db = "db: {image: db, volumes: ['data:/data'], healthcheck: {test: 'true'}}";
+        let plan = plan(&[db, &format!("web: {{image: app, depends_on: {{db: {{{awaited}}}}}}}")]);
+        let groups = ProjectChanges::decide(&plan, &ServiceChoice::new(&plan, &[], true), &[], false).groups;
+        let found = before_apply(&groups[1], &groups, &[stage.clone(), GroupStage::Due], &WatchedProject::default());
+        assert_eq!(variant(&found), expected, "{awaited}, {stage:?}");
+    }
+}
+
+#[test]
+fn a_service_waits_for_the_pods_of_a_removed_one_with_its_claim() {
+    let plan = plan(&[DB]);
+    let groups = ProjectChanges::decide(&plan, &ServiceChoice::new(&plan, &[], true), &[], false).groups;
+    let (old, running) =
+        (pod("old", ("ReplicaSet", "old-1"), &json!({})), named(&stored_by(&["old: {image: a}"]), "deployment/old"));
+    for (objects, expected) in [(vec![old.clone()], "Waiting"), (vec![old, running], "Due"), (vec![], "Due")] {
+        assert_eq!(variant(&before_apply(&groups[0], &groups, &[GroupStage::Due], &watched(objects))), expected);
+    }
+}
+
+#[test]
+fn a_deployment_has_the_stage_of_its_release() {
+    let written = patched(
+        &named(&stored_by(&[DB]), "deployment/db"),
+        &json!({"metadata": {"generation": 2}, "spec": {"replicas": 1}}),
+    );
+    let applied = AppliedGroup { workload: written.clone(), needs: Vec::new() };
+    let (running, no_image) = (json!({"running": {}}), json!({"waiting": {"reason": "ImagePullBackOff"}}));
+    let stopped = json!([{"type": "Sleeping", "status": "True", "reason": "Stopped", "lastTransitionTime": "2026-01-01T00:00:00Z", "message": ""}]);
+    let none = json!([]);
+    // The observed generation, and the numbers of all, the ready and the available pods.
+    for (phase, [seen, all, ready, available], conditions, (set, state), expected) in [
+        ("Released", [1, 1, 1, 1], &none, ("db-2", &running), "Starting"),
+        ("Watching", [2, 1, 0, 0], &none, ("db-1", &running), "Starting"),
+        ("Watching", [2, 1, 0, 0], &none, ("db-2", &running), "Started"),
+        ("Watching", [2, 1, 0, 0], &none, ("db-2", &no_image), "Starting"),
+        ("Watching", [2, 1, 1, 0], &none, ("db-2", &running), "Healthy"),
+        ("Released", [2, 1, 1, 1], &none, ("db-2", &running), "Done"),
+        ("Released", [2, 0, 0, 0], &stopped, ("db-1", &running), "Done"),
+        ("Released", [2, 1, 0, 0], &none, ("db-2", &no_image), "Failed"),
+        ("GoingBack", [2, 1, 1, 1], &none, ("db-2", &running), "Starting"),
+        ("RolledBack", [2, 1, 1, 1], &none, ("db-1", &running), "Failed"),
+    ] {
+        let annotations =
+            json!({releases::ENFORCED: "true", releases::RECORD: json!({"phase": phase, "set": "db-2"}).to_string()});
+        let status = json!({
+            "observedGeneration": seen, "replicas": all, "updatedReplicas": all, "readyReplicas": ready,
+            "availableReplicas": available, "conditions": conditions,
+        });
+        let now = patched(&written, &json!({"metadata": {"annotations": annotations}, "status": status}));
+        let stage = after_apply(&applied, &watched([now, pod("db", ("ReplicaSet", set), state)]));
+        assert_eq!(variant(&stage), expected, "{phase} {status} {set}: {stage:?}");
+    }
+    assert_eq!(after_apply(&applied, &WatchedProject::default()), GroupStage::Failed("was deleted".to_owned()));
+    let workload = patched(&written, &json!({"metadata": {"resourceVersion": "5"}}));
+    assert_eq!(variant(&after_apply(&AppliedGroup { workload, ..applied }, &WatchedProject::default())), "Starting");
+}
+
+#[test]
+fn a_job_has_the_stage_of_its_conditions_and_pods() {
+    let job = named(&stored_by(&[DB, MIGRATE, WEB]), "job/migrate");
+    for (end, state, expected) in [
+        ("Suspended", json!({"waiting": {"reason": "ContainerCreating"}}), "Starting"),
+        ("Suspended", json!({"running": {}}), "Started"),
+        ("Suspended", json!({"waiting": {"reason": "ImagePullBackOff"}}), "Failed"),
+        ("Failed", json!({"terminated": {"exitCode": 1}}), "Failed"),
+        ("Complete", json!({"terminated": {}}), "Done"),
+    ] {
+        let now = patched(&job, &json!({"status": {"conditions": [{"type": end, "status": "True"}]}}));
+        let applied = AppliedGroup { workload: job.clone(), needs: Vec::new() };
+        assert_eq!(
+            variant(&after_apply(&applied, &watched([now, pod("migrate", ("Job", "migrate"), &state)]))),
+            expected
+        );
+    }
+}
+
+#[test]
+fn each_image_has_one_origin() {
+    for (facts, expected) in [
+        ("engine admin build", "Build"),
+        ("engine admin build loaded", "Build"),
+        ("engine admin build local", "Engine"),
+        ("engine admin build local --build", "Build"),
+        ("engine admin build --no-build loaded", "Cluster"),
+        ("admin build", "LacksEngine"),
+        ("admin build loaded", "Cluster"),
+        ("engine build local", "LacksRight"),
+        ("engine build local loaded", "Cluster"),
+        ("engine build local --no-build", "Registry"),
+        ("engine admin local", "Engine"),
+        ("engine admin local --build", "Engine"),
+        ("engine admin local pulled", "Registry"),
+        ("engine admin local loaded always", "Registry"),
+        ("engine local", "Registry"),
+        ("admin loaded", "Cluster"),
+    ] {
+        let has = |word| facts.split(' ').any(|fact| fact == word);
+        let local = EngineImage { name: String::new(), digest: String::new(), is_in_registry: has("pulled") };
+        let origin: ImageOrigin = ImageFacts {
+            may_build: has("build") && !has("--no-build"),
+            must_build: has("--build"),
+            has_build: has("build"),
+            must_pull: has("always"),
+            has_engine: has("engine"),
+            local: has("local").then_some(local),
+            may_load: has("admin"),
+            loaded: has("loaded").then(String::new),
+        }
+        .origin();
+        assert!(format!("{origin:?}").starts_with(expected), "{facts}: {origin:?}");
+    }
+}
+
+#[test]
+fn the_images_of_docker_and_podman_are_found() {
+    let output = json!([
+        {"Id": "sha256:1", "RepoTags": ["app:latest"], "RepoDigests": []},
+        {"Id": "2", "RepoTags": ["localhost/tool:1"], "RepoDigests": ["localhost/tool@sha256:9"]},
+        {"Id": "3", "RepoTags": ["docker.io/library/redis:7"], "RepoDigests": ["docker.io/library/redis@sha256:8"]},
+        {"Id": "4", "RepoTags": null},
+    ]);
+    let image = |name: &str, id: u8, is_in_registry| {
+        Some(EngineImage { name: name.to_owned(), digest: format!("sha256:{id}"), is_in_registry })
+    };
+    let expected = [image("app", 1, false), None, image("localhost/tool:1", 2, false), image("redis:7", 3, true)];
+    assert_eq!(find_inspected(output.to_string().as_bytes(), &["app", "app:2", "tool:1", "redis:7"]), expected);
+    assert_eq!(find_inspected(b"", &["app"]), [None]);
+}
+
+#[test]
+fn a_build_gets_its_keys_and_no_secret_as_an_argument() {
+    let keys = "context: app, dockerfile: B, target: t, args: {A: b c}, secrets: [key], no_cache: true";
+    let project = project(&[
+        &format!("web: {{build: {{{keys}, additional_contexts: {{base: 'service:base'}}}}}}"),
+        "base: {build: .}",
+    ]);
+    let build = &project.services["web"].build.as_ref().expect("a build").value;
+    let call = BuildCall::new(&project, ("shop-web", build), Some("linux/arm64"), |_| Some("shop-base"));
+    let expected = "build|--tag=shop-web|--platform=linux/arm64|--file=/shop/app/B|--target=t|--build-arg=A=b c|\
+        --build-context=base=docker-image://shop-base|--secret=id=key,env=MINIPOD_BUILD_SECRET_0|--no-cache|--|/shop/app";
+    assert_eq!(call.arguments.join("|"), expected);
+    assert_eq!(call.variables, [("MINIPOD_BUILD_SECRET_0".to_owned(), "sesame".to_owned())]);
+}

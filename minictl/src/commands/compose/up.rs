@@ -1,0 +1,244 @@
+//! `compose up`: checks a project, brings its images and objects to the cluster, and prints its addresses.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use clap::Args;
+use futures_util::stream::{self, StreamExt};
+use minipod_api_types::{HorizontalPodAutoscaler, Service};
+use minipod_client::{ClientError, Query};
+use minipod_compose::{ComposePlan, PROJECT_LABEL, ServiceEntrance};
+use minipod_compose_file::{ComposeOptions, ComposeProblems};
+use minipod_proto::Kind;
+use minipod_proto::v1::Object;
+
+use super::changes::{ProjectChanges, ServiceChoice, ServiceGroup, find_same, needs_new_service};
+use super::follow::ProjectWriter;
+use super::images::{self, ImageArgs};
+use super::stages::{GroupStage, WatchedProject};
+use super::{project, stored};
+use crate::args::duration_or_unlimited;
+use crate::commands::apply;
+use crate::connection::Connection;
+use crate::console::{self, print, print_note, print_progress};
+use crate::error::{CliError, if_found};
+use crate::local::SitePorts;
+use crate::view::{entrances, text};
+use crate::{objects, sites, waiting};
+
+/// The number of dry runs at a time. It hides the way to a distant API server, and leaves that server to others too.
+const CHECKS_AT_ONCE: usize = 8;
+/// How long `up` waits for the address of a LoadBalancer. One whose port is taken gets none.
+const ADDRESS_WAIT: Duration = Duration::from_secs(3);
+
+#[derive(Debug, Args)]
+pub struct ComposeUpArgs {
+    /// Only these services, and those that they depend on.
+    #[arg(value_name = "SERVICE")]
+    services: Vec<String>,
+    /// Leave out the services that the named ones depend on.
+    #[arg(long)]
+    no_deps: bool,
+    /// Replace the pods of unchanged services too, and run one-off services again.
+    #[arg(long)]
+    force_recreate: bool,
+    #[command(flatten)]
+    images: ImageArgs,
+    /// How long to wait for the services; 0: without limit.
+    #[arg(long, value_name = "DURATION", default_value = "15m", value_parser = duration_or_unlimited)]
+    wait_timeout: Duration,
+    /// Has no effect: `up` always returns when the services work.
+    #[arg(short, long)]
+    detach: bool,
+    /// Has no effect, because that is always done.
+    #[arg(long, hide = true)]
+    wait: bool,
+    /// Has no effect, because that is always done.
+    #[arg(long, hide = true)]
+    remove_orphans: bool,
+}
+
+pub async fn run(connection: &Connection, project: ComposeOptions, options: &ComposeUpArgs) -> Result<(), CliError> {
+    let (project, unpinned) = project::read(&ComposeOptions { services: options.services.clone(), ..project })?;
+    let (namespace, timeout) = (unpinned.namespace.as_str(), options.wait_timeout);
+    let choice = ServiceChoice::new(&unpinned, &options.services, !options.no_deps);
+    let is_planned = |kind| unpinned.objects.iter().any(|planned| planned.object.kind_of() == Some(kind));
+    let (stored, autoscaled) =
+        tokio::join!(stored::list(connection, namespace, is_planned), autoscaled(connection, namespace));
+    let stored = stored?;
+    check_names(connection, &unpinned, &choice, &stored).await?;
+    let images =
+        images::prepare(connection, &project, choice.services(&unpinned).collect(), &stored, &options.images).await?;
+    let is_forced = options.force_recreate;
+    let writer = ProjectWriter { connection, namespace, stored: &stored, autoscaled, is_forced, timeout };
+    create_namespace(connection, &unpinned).await?;
+    dry_run(&writer, choice.objects(&unpinned)).await?;
+
+    let plan = project::translate(&project, &images.load(connection).await?)?;
+    let changes = ProjectChanges::decide(&plan, &choice, &stored, is_forced);
+    stored::remove(connection, &changes.in_the_way, timeout).await?;
+    for object in &changes.first {
+        writer.apply(object).await?;
+    }
+    let (stages, watched) = writer.start(&changes.groups).await?;
+    // The data of the other services needs its backups also if one service has failed.
+    for object in &changes.last {
+        writer.apply(object).await?;
+    }
+    check_stages(&writer, &changes.groups, &stages, &watched).await?;
+    stored::remove(connection, &changes.lost, timeout).await?;
+    for claim in changes.unused_claims {
+        let name = objects::name(claim);
+        print_note!("no service uses {name}. Its data stays until: minictl delete {name} -n {namespace}");
+    }
+    print_entrances(connection, &plan, &choice, &watched).await
+}
+
+/// The names of the Deployments that have an autoscaler. Empty if the user may not list autoscalers.
+async fn autoscaled(connection: &Connection, namespace: &str) -> BTreeSet<String> {
+    let listed = connection.client.list_objects(Kind::HorizontalPodAutoscaler, &Query::namespace(namespace)).await;
+    let scalers = listed.into_iter().flat_map(|list| list.items);
+    let targets = scalers.map(|scaler| HorizontalPodAutoscaler::of(&scaler).spec.scale_target_ref);
+    targets.filter(|target| target.kind == Kind::Deployment.name()).map(|target| target.name).collect()
+}
+
+fn namespaced(object: &&Object) -> bool {
+    object.kind_of() != Some(Kind::Namespace)
+}
+
+/// Fails if an external object is missing, or if an object of the plan would overwrite one of somebody else.
+async fn check_names(
+    connection: &Connection,
+    plan: &ComposePlan,
+    choice: &ServiceChoice,
+    stored: &[Object],
+) -> Result<(), CliError> {
+    let (client, namespace) = (&connection.client, &plan.namespace);
+    let mut missing = Vec::new();
+    for external in plan.external_objects.iter().filter(|external| choice.needs(&external.services)) {
+        if if_found(client.get_object(external.kind, namespace, &external.name).await)?.is_none() {
+            missing.push(external.if_missing.clone());
+        }
+    }
+    if !missing.is_empty() {
+        return Err(project::refusal(ComposeProblems(missing)));
+    }
+    let mut foreign = Vec::new();
+    for object in choice.objects(plan).filter(namespaced) {
+        let (kind, name) = (object.kind_of().unwrap_or(Kind::Custom), objects::name(object));
+        match find_same(stored, object) {
+            Some(own) if own.meta().deletion_timestamp.is_some() => {
+                let hint = format!("run `up` again when it is gone; see: minictl why {name} -n {namespace}");
+                return Err(CliError::failed(format!("{name} is being deleted"), hint));
+            }
+            Some(_) => {}
+            None => {
+                foreign.extend(if_found(client.get_object(kind, namespace, &object.meta().name).await)?.map(|_| name))
+            }
+        }
+    }
+    let Some(first) = foreign.first() else { return Ok(()) };
+    Err(CliError::failed(
+        format!("the namespace {namespace} has objects that are not the project's: {}", foreign.join(", ")),
+        format!(
+            "choose another project with -p, or hand each over: minictl label {first} -n {namespace} {PROJECT_LABEL}={namespace}"
+        ),
+    ))
+}
+
+/// An existing namespace stays as it is, because a team may not change its own.
+async fn create_namespace(connection: &Connection, plan: &ComposePlan) -> Result<(), CliError> {
+    let client = &connection.client;
+    match client.get_object(Kind::Namespace, "", &plan.namespace).await {
+        Err(error) if error.is_not_found() => {}
+        Ok(_) | Err(ClientError::Denied { .. }) => return Ok(()),
+        Err(error) => return Err(error.into()),
+    }
+    for namespace in plan.objects.iter().map(|planned| &planned.object).filter(|object| !namespaced(object)) {
+        client.create_object(namespace.clone(), false).await?;
+        print_progress!("{} created", objects::name(namespace));
+    }
+    Ok(())
+}
+
+/// Lets the API server check each write. It can do that only in a namespace that exists.
+async fn dry_run(writer: &ProjectWriter<'_>, planned: impl Iterator<Item = &Object>) -> Result<(), CliError> {
+    let checks = planned.filter(namespaced).map(|object| check_write(writer, object));
+    let results: Vec<_> = stream::iter(checks).buffered(CHECKS_AT_ONCE).collect().await;
+    let errors: Vec<CliError> = results.into_iter().filter_map(Result::err).collect();
+    if errors.is_empty() {
+        return Ok(());
+    }
+    errors.iter().for_each(console::report);
+    Err(CliError::FailedWithoutHint("the API server refuses the project, so no service was changed".to_owned()))
+}
+
+async fn check_write(writer: &ProjectWriter<'_>, object: &Object) -> Result<(), CliError> {
+    let old = find_same(writer.stored, object);
+    if old.is_some_and(|old| object.kind_of() == Some(Kind::Job) || needs_new_service(old, object)) {
+        // The stored object will be deleted first. Until then it takes the name, and a part of the quota.
+        return match writer.connection.client.create_object(object.clone(), true).await {
+            Err(error @ ClientError::Invalid { .. }) => Err(error.into()),
+            _ => Ok(()),
+        };
+    }
+    apply::built_in(writer.connection, object, writer.how_to_apply(object, true)).await.map(drop)
+}
+
+/// Fails with the cause and the last lines of each failed group.
+async fn check_stages(
+    writer: &ProjectWriter<'_>,
+    groups: &[ServiceGroup<'_>],
+    stages: &[GroupStage],
+    watched: &WatchedProject,
+) -> Result<(), CliError> {
+    let (mut lines, mut first) = (Vec::new(), None);
+    for (group, stage) in groups.iter().zip(stages) {
+        if let GroupStage::Failed(why) = stage {
+            lines.push(text::line(&format!("service {}: {why}", group.title)).into_owned());
+            lines.extend(writer.last_lines(group, watched).await);
+            first.get_or_insert(group.workload);
+        }
+    }
+    let Some(first) = first else { return Ok(()) };
+    let hint = format!(
+        "remove the cause, and run `up` again; see: minictl why {} -n {}",
+        objects::name(first),
+        writer.namespace
+    );
+    Err(CliError::failed(lines.join("\n"), hint))
+}
+
+async fn print_entrances(
+    connection: &Connection,
+    plan: &ComposePlan,
+    choice: &ServiceChoice,
+    watched: &WatchedProject,
+) -> Result<(), CliError> {
+    let (namespace, site_ports) = (&plan.namespace, SitePorts::of_cluster(&connection.client.servers()));
+    let mut nodes = watched.pods.by_name.values().filter_map(|pod| Some(pod.as_pod()?.status().host_ip.as_str()));
+    let node = nodes.find(|address| !address.is_empty()).unwrap_or("NODE");
+    for service in choice.services(plan) {
+        for entrance in &service.entrances {
+            let way = match entrance {
+                ServiceEntrance::Host { host, path } => sites::url(host, path, site_ports),
+                ServiceEntrance::Loopback { port, target } => {
+                    format!("minictl port-forward deployment/{} {port}:{target} -n {namespace}", service.workload)
+                }
+                ServiceEntrance::Published { service_object: name, .. } => {
+                    let address = waiting::within(
+                        connection,
+                        Kind::Service,
+                        (namespace, name),
+                        waiting::deadline(ADDRESS_WAIT),
+                        |stored| entrances::published(entrance, &Service::of(stored?), node),
+                    );
+                    let lack = || format!("a port has no address yet; see: minictl why service/{name} -n {namespace}");
+                    address.await?.unwrap_or_else(lack)
+                }
+            };
+            print(&format!("{}: {}\n", text::line(&service.name), text::line(&way)))?;
+        }
+    }
+    Ok(())
+}

@@ -1,0 +1,206 @@
+//! `minictl compose` against a fake API server. The tests play the controllers.
+
+use std::os::unix::fs::PermissionsExt;
+use std::time::Duration;
+
+use minipod_client::fake::Fake;
+use minipod_cluster_images::{ClusterImage, ImageVersion};
+use minipod_proto::v1::Object;
+use minipod_proto::{Kind, manifest, releases};
+use serde_json::{Value, json};
+use tempfile::TempDir;
+
+use crate::support::*;
+
+const SHOP: &str = "name: shop
+services:
+  db: {image: db, scale: 1, volumes: ['data:/data'], healthcheck: {test: 'true'}}
+  cache: {image: cache}
+  web:
+    image: web
+    scale: 1
+    environment: {PASSWORD: '${PASSWORD}'}
+    depends_on: {db: {condition: service_healthy}}
+    x-minipod: {host: shop.example.org, port: 80}
+volumes: {data: {}}
+";
+
+fn project(text: &str) -> TempDir {
+    let dir = tempfile::tempdir().expect("a directory");
+    file(dir.path(), "compose.yaml", text);
+    file(dir.path(), ".env", "PASSWORD=sesame\n");
+    dir
+}
+
+async fn compose(fake: &Fake, dir: &TempDir, words: &str) -> Ran {
+    let path = dir.path().join("compose.yaml").display().to_string();
+    minictl(fake, &["compose", "-f", &path].into_iter().chain(words.split(' ')).collect::<Vec<_>>()).await
+}
+
+fn has(fake: &Fake, kind: Kind, name: &str) -> bool {
+    fake.stored(kind, &format!("shop/{name}")).is_some()
+}
+
+fn deployment(fake: &Fake, name: &str) -> Value {
+    fake.stored(Kind::Deployment, &format!("shop/{name}")).expect("a Deployment").to_json()
+}
+
+fn put(fake: &Fake, text: &str) {
+    fake.put(manifest::parse(text).expect("a manifest").remove(0));
+}
+
+/// Waits for a Deployment, and merges a patch into it.
+async fn change(fake: &Fake, name: &str, patch: Value) {
+    let created = async {
+        while !has(fake, Kind::Deployment, name) {
+            tokio::time::sleep(Duration::from_millis(10)).await;
+        }
+    };
+    tokio::time::timeout(PATIENCE, created).await.expect("the Deployment is created");
+    let mut json = deployment(fake, name);
+    json_patch::merge(&mut json, &patch);
+    fake.put(Object::from_json(Kind::Deployment, json).expect("a Deployment"));
+}
+
+/// The fake gives a Deployment no defaults, so this sets its replicas too.
+async fn make_ready(fake: &Fake, name: &str, pods: u8) {
+    let status = json!({"replicas": pods, "updatedReplicas": pods, "readyReplicas": pods, "availableReplicas": pods});
+    change(fake, name, json!({"spec": {"replicas": pods}, "status": status})).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn up_keeps_the_order_changes_only_its_own_and_down_keeps_the_data() {
+    let (fake, dir) = (fake().await, project(SHOP));
+    put(&fake, "{apiVersion: v1, kind: ConfigMap, metadata: {name: other, namespace: shop}}");
+    let stuck = compose(&fake, &dir, "up --wait-timeout=1s").await;
+    assert!(
+        stuck.code == Some(1) && stuck.stderr.contains("service web: is not ready after 1 s: waits for db"),
+        "{}",
+        stuck.stderr
+    );
+    assert!(has(&fake, Kind::Deployment, "db") && has(&fake, Kind::Deployment, "cache"));
+    assert!(!has(&fake, Kind::Deployment, "web") && !has(&fake, Kind::Secret, "web-env"));
+
+    let (finished, ()) = tokio::join!(compose(&fake, &dir, "up -d"), async {
+        for name in ["db", "web", "cache"] {
+            make_ready(&fake, name, 1).await;
+        }
+    });
+    assert_eq!(ok(&finished).lines().last(), Some("web: https://shop.example.org/"));
+    assert!(!finished.stdout.contains("sesame") && !finished.stdout.contains("deployment/db"), "{}", finished.stdout);
+
+    let target = "scaleTargetRef: {apiVersion: apps/v1, kind: Deployment, name: web}, maxReplicas: 5";
+    put(
+        &fake,
+        &format!(
+            "{{apiVersion: autoscaling/v2, kind: HorizontalPodAutoscaler, metadata: {{name: w, namespace: shop}}, spec: {{{target}}}}}"
+        ),
+    );
+    make_ready(&fake, "web", 4).await;
+    let revision = fake.revision();
+    ok(&compose(&fake, &dir, "up").await);
+    assert_eq!(fake.revision(), revision, "a second up writes nothing, and leaves the replicas to the autoscaler");
+
+    file(dir.path(), "compose.yaml", "name: shop\nservices: {cache: {image: cache}}");
+    assert!(ok(&compose(&fake, &dir, "up").await).contains("deployment/web deleted"));
+    assert!(
+        !has(&fake, Kind::Deployment, "db")
+            && !has(&fake, Kind::Ingress, "web")
+            && !has(&fake, Kind::Secret, "web-env")
+    );
+    ok(&compose(&fake, &dir, "down").await);
+    assert!(!has(&fake, Kind::Deployment, "cache") && has(&fake, Kind::PersistentVolumeClaim, "data"));
+    ok(&compose(&fake, &dir, "down -v").await);
+    assert!(!has(&fake, Kind::PersistentVolumeClaim, "data") && has(&fake, Kind::ConfigMap, "other"));
+    assert!(fake.stored(Kind::Namespace, "shop").is_some());
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn up_changes_nothing_if_a_check_fails() {
+    let fake = fake().await;
+    put(&fake, "{apiVersion: v1, kind: Service, metadata: {name: cache, namespace: shop}, spec: {clusterIP: None}}");
+    let external = "name: shop\nservices: {a: {image: a, volumes: ['old:/old']}}\nvolumes: {old: {external: true}}";
+    let revision = fake.revision();
+    for (text, words, expected) in [
+        (SHOP, "up", "not the project's: service/cache"),
+        (SHOP, "up -p a -n b", "only one of -p and -n"),
+        (SHOP, "up nobody", "nobody"),
+        (external, "up", "compose.yaml:3"),
+        ("name: shop\nservices: {a: {build: .}}", "up", "needs docker or podman"),
+    ] {
+        let refused = compose(&fake, &project(text), words).await;
+        assert!(refused.code != Some(0) && refused.stderr.contains(expected), "{words}: {}", refused.stderr);
+    }
+    assert_eq!(fake.revision(), revision);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_failed_release_shows_its_last_lines_and_gets_another_try() {
+    let (fake, dir) = (fake().await, project(SHOP));
+    fake.log(&format!("shop/db-1/{}", releases::LAST_LINES), "no space\u{1b}\n");
+    let verdict = json!({"phase": "Failed", "cause": "it crashed", "failedPod": {"name": "db-1", "container": "db"}});
+    let annotations = json!({releases::ENFORCED: "true", releases::RECORD: verdict.to_string()});
+    let fails = change(&fake, "db", json!({"metadata": {"annotations": annotations}}));
+    let (failed, ()) = tokio::join!(compose(&fake, &dir, "up web"), fails);
+    assert!(
+        failed.code == Some(1) && failed.stderr.contains("service db: is not rolled out: it crashed"),
+        "{}",
+        failed.stderr
+    );
+    assert!(failed.stderr.contains(r"| no space\u{1b}"), "{}", failed.stderr);
+    assert!(!has(&fake, Kind::Deployment, "web") && !has(&fake, Kind::Deployment, "cache"));
+    assert!(compose(&fake, &dir, "up db").await.stdout.contains("deployment/db restarted"));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_built_image_is_pinned_and_loaded_only_if_the_cluster_lacks_it() {
+    let (fake, dir) = (fake().await, project("name: shop\nservices: {web: {build: ., image: app}}"));
+    let id = format!("sha256:{}", "1".repeat(64));
+    let mut image = ClusterImage::new("app");
+    image.status.versions.push(ImageVersion {
+        id: id.clone(),
+        current: true,
+        nodes: vec!["node-a".into()],
+        ..ImageVersion::default()
+    });
+    fake.put(image.to_object());
+    let script = |id: &str| {
+        let inspected = json!([{"Id": id, "RepoTags": ["app:latest"]}]);
+        format!("#!/bin/sh\necho \"engine $1\" >&2\ncase $1 in image) echo '{inspected}';; save) exit 1;; esac\n")
+    };
+    let engine = file(dir.path(), "engine", &script(&id));
+    std::fs::set_permissions(&engine, std::fs::Permissions::from_mode(0o755)).expect("executable");
+    let words = format!("up --build --engine {engine}");
+    let (built, ()) = tokio::join!(compose(&fake, &dir, &words), make_ready(&fake, "web", 1));
+    assert!(built.code == Some(0) && built.stderr.contains("engine build"), "{}", built.stderr);
+    assert_eq!(deployment(&fake, "web")["spec"]["template"]["spec"]["containers"][0]["image"], format!("app@{id}"));
+
+    file(dir.path(), "engine", &script(&id.replace('1', "2")));
+    let revision = fake.revision();
+    let unsaved = compose(&fake, &dir, &format!("up --engine {engine}")).await;
+    assert!(
+        unsaved.code != Some(0) && unsaved.stderr.contains("engine save") && !unsaved.stderr.contains("engine build"),
+        "{}",
+        unsaved.stderr
+    );
+    assert_eq!(fake.revision(), revision);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn config_needs_no_cluster_and_apply_points_to_up() {
+    let dir = project(SHOP);
+    let run = |words: &[&str]| ran(command("no server", words).current_dir(&dir).output().expect("minictl starts"));
+    let (hidden, shown) = (run(&["compose", "config"]), run(&["compose", "config", "--show-secrets"]));
+    // The value of PASSWORD in base64.
+    assert!(
+        !ok(&hidden).contains("c2VzYW1l")
+            && !hidden.stdout.contains("sesame")
+            && hidden.stderr.contains("--show-secrets")
+    );
+    assert!(ok(&shown).contains("c2VzYW1l") && manifest::parse(&hidden.stdout).is_err());
+    assert_eq!(manifest::parse(&shown.stdout).expect("objects")[0].kind_of(), Some(Kind::Namespace));
+    assert_eq!(ok(&run(&["compose", "config", "--services", "web"])), "db\nweb\n");
+    let applied =
+        minictl(&fake().await, &["apply", "-f", &dir.path().join("compose.yaml").display().to_string()]).await;
+    assert!(applied.code == Some(1) && applied.stderr.contains("minictl compose up"), "{}", applied.stderr);
+}
