@@ -10,6 +10,7 @@ mod check;
 mod claim_data;
 mod clocks;
 mod cluster_images;
+mod compose;
 mod encryption;
 mod examples;
 mod floors;

@@ -52,6 +52,7 @@ const CLUSTER_TESTS: &[(&str, &str)] = &[
     ("libs/volume-binding/", "storage"),
     ("minictl/", "access check manual top"),
     ("minictl/src/commands/backup/recover/", "install"),
+    ("minictl/src/commands/compose/", "compose"),
     ("minictl/src/commands/network/", "encryption"),
     ("minictl/src/commands/rollout/", "kubectl releases"),
     ("minictl/src/local/", "local_network no_nodes recovery"),

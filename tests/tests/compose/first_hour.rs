@@ -1,0 +1,80 @@
+//! Runs the commands of docs/first-hour.md, and checks what their comments promise. The blocks of the form `console`
+//! install machines, which tests/tests/install does. Here the machines `b` and `c` are cordoned until their section.
+
+use minictl::local::{NodeOptions, Options};
+use minipod_tests::cluster::{Cluster, bin_dir, example};
+use minipod_tests::wait;
+
+use crate::manual::shell::Shell;
+
+const PAGE: &str = include_str!("../../../docs/first-hour.md");
+
+/// podman with a storage of its own.
+const ENGINE: &str = r#"#!/bin/sh
+exec podman --root "$HOME/storage" --runroot "$HOME/run" --tmpdir "$HOME/podman" --storage-driver vfs \
+  --cgroup-manager cgroupfs --events-backend none "$@"
+"#;
+
+/// Makes the images that a user pulls. The program of Debian's redis-tools is the server if it has that name.
+const IMAGES: &str = r#"set -eo pipefail; chmod +x engine; mkdir -p backups redis/root/bin
+./engine load --input target/images/busybox.oci.tar
+./engine tag minipod.local/busybox localhost/busybox:1.37
+cd redis
+cp /usr/bin/redis-check-rdb root/bin/redis-server
+cp /usr/bin/redis-cli root/bin
+cp --parents --dereference $(ldd root/bin/* | grep -o '/lib[^ ]*' | sort -u) root
+printf 'FROM localhost/busybox:1.37\nCOPY root /\n' >Dockerfile
+../engine build --tag docker.io/library/redis:7 .
+../engine save docker.io/library/redis:7 | minictl image load -"#;
+
+fn blocks(language: &str) -> impl Iterator<Item = &'static str> {
+    let start = format!("{language}\n");
+    PAGE.split("```").skip(1).step_by(2).filter_map(move |block| block.strip_prefix(&start))
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_commands_of_the_first_hour_work() {
+    let files = ["compose.yaml", "compose.prod.yaml"].map(|name| example(&format!("first-hour/{name}")));
+    let without_heading = files.each_ref().map(|file| file.split_once('\n').expect("a comment").1);
+    assert_eq!(Vec::from_iter(blocks("yaml")), without_heading);
+
+    let nodes = ["a", "b", "c"].map(|name| NodeOptions::with_memory(name, "8Gi")).into();
+    let apiserver_flags = vec!["--node-grace=8s".to_owned()];
+    let mut cluster = Cluster::start_with(Options { apiserver_flags, ..Options::new(bin_dir(), nodes) }).await;
+    let shell = Shell::new(&cluster);
+    shell.save("engine", ENGINE);
+    shell.output_of(IMAGES);
+    shell.output_of("minictl cordon b c");
+
+    let [first, second] = [0, 1].map(|node| cluster.local.names().node_ip(node).to_string());
+    let mut promises = 0;
+    for line in blocks("sh").flat_map(str::lines) {
+        let line = line.replace("192.0.2.1", &first).replace("192.0.2.2", &second);
+        let line = line.replace("/mnt/backups", "$HOME/backups").replace("/usr/share/minipod", "deploy");
+        let (command, promise) = line.split_once(" # ").unwrap_or((&line, ""));
+        let script = format!("export MINIPOD_ENGINE=$HOME/engine; [ ! -d visits ] || cd visits; {command}");
+        if command == "minictl get nodes" {
+            shell.output_of("minictl uncordon b c");
+        } else if command.starts_with("minictl wait node/a") {
+            cluster.local.power_off("a").expect("switched off");
+        }
+        if let Some(cause) = promise.strip_prefix("fails: ") {
+            let failure = shell.run(&script).expect_err(command);
+            assert!(failure.contains(cause), "{failure}");
+        } else if command.starts_with("curl") {
+            // A request that fails counts no visit. A gateway and a restored database need a moment.
+            let script = format!("{script} --fail --silent --show-error --max-time 10");
+            assert_eq!(wait::blocking(command, || shell.run(&script)).trim(), promise);
+        } else {
+            let printed = shell.output_of(&script);
+            // Any node's address may come first.
+            assert!(printed.contains(promise.split(&first).next().unwrap_or_default()), "{line}: {printed}");
+        }
+        promises += usize::from(!promise.is_empty());
+    }
+    assert_eq!(promises, 12);
+    let images = shell.output_of("minictl get pods -n visits -o 'jsonpath={.items[*].spec.containers[*].image}'");
+    assert!(images.contains("minipod.local/visits-web@sha256:"), "{images}");
+    shell.output_of("minictl wait deployment/web -n visits '--for=jsonpath={.status.readyReplicas}=3' --timeout=80s");
+    cluster.local.stop().expect("taken down");
+}
