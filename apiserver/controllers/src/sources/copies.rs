@@ -10,7 +10,7 @@ use minipod_api_types::{
     release_sources::{ABSENT, COPY_OF, COPY_OF_VERSION, SourceName, SourceTable},
 };
 use minipod_proto::{
-    Kind, Phase, Resource, releases,
+    Kind, Phase, releases,
     v1::{ConfigMap, Object, ObjectMeta, OwnerReference, Pod, Secret, object},
 };
 

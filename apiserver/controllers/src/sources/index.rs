@@ -4,7 +4,7 @@ use std::collections::{BTreeSet, HashMap};
 
 use minipod_api_types::release_sources::SourceTable;
 use minipod_cluster_images::object_name;
-use minipod_proto::{Kind, Resource, releases, templates, v1::Object};
+use minipod_proto::{Kind, releases, templates, v1::Object};
 
 use super::{copies::source_of_copy, named::sources_of, pins::loadable_images};
 use crate::ControllerTask;

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use minipod_api_types::release_sources::{PINNED_IMAGES, pinned_images};
 use minipod_cluster_images::{ClusterImage, object_name};
 use minipod_proto::{
-    Kind, Resource, defaults, features, images, manifest,
+    Kind, defaults, features, images, manifest,
     v1::{Node, ObjectMeta, PodSpec},
 };
 use serde_json::Value as Json;

@@ -2,7 +2,7 @@
 
 use minipod_api_types::release_sources::{ABSENT, COPIES, SourceName, SourceTable};
 use minipod_proto::{
-    Resource, releases, templates,
+    releases, templates,
     v1::{Object, ObjectMeta},
 };
 
