@@ -17,6 +17,9 @@ pub enum ImageError {
     /// The archive is of no known kind, or contradicts itself.
     #[error("image archive: {0}")]
     Malformed(String),
+    /// The archive lacks a file that one of its images needs.
+    #[error("image archive: {0} is named, but is not in the archive")]
+    FileAbsent(String),
     /// The archive is correct, but needs a feature that minipod does not have.
     #[error("not supported: {0}")]
     Unsupported(String),
@@ -59,7 +62,7 @@ pub enum ImageError {
         /// The name of the index.
         index: String,
         /// The node's architecture.
-        architecture: &'static str,
+        architecture: String,
         /// The platforms in the index.
         offered: Vec<String>,
     },
@@ -88,6 +91,20 @@ pub enum ImageError {
     /// No pod uses the image now, but the cluster counts on it.
     #[error("image {0:?} is in use: a stopped workload needs it to wake, or a Sidecar's release to go back")]
     Needed(String),
+    /// The node does not have this blob of one of the cluster's images.
+    #[error("blob {0} is not on this node")]
+    BlobAbsent(String),
+    /// The node's disk has damaged a blob. From now on the node lacks it.
+    #[error("blob {digest} is damaged on this node's disk, and has to be sent again: {why}")]
+    BlobDamaged {
+        /// The blob.
+        digest: String,
+        /// The sign of the damage.
+        why: String,
+    },
+    /// No keeper has given a blob of one of the cluster's images.
+    #[error("{0}")]
+    NotFetched(String),
     /// The user or group of the container cannot be found in the image.
     #[error("user {user:?}: {reason}")]
     User {
@@ -99,6 +116,15 @@ pub enum ImageError {
     /// Another process has locked the store's directory.
     #[error("image store {} is in use by another process", .0.display())]
     Locked(PathBuf),
+}
+
+impl ImageError {
+    /// Whether the disk had no room.
+    #[must_use]
+    pub fn is_disk_full(&self) -> bool {
+        use io::ErrorKind::{QuotaExceeded, StorageFull};
+        matches!(self, Self::Io(error) if matches!(error.source.kind(), StorageFull | QuotaExceeded))
+    }
 }
 
 /// Makes an [`ImageError::TooBig`].

@@ -1,5 +1,6 @@
 //! The temporary directory in which a pull collects an image's blobs: its manifest, config and layers. The directory
-//! has the standard format "oci-layout", so the image store loads it like any archive.
+//! has the standard format "oci-layout", so the image store loads it like any archive. The work on one of the
+//! cluster's images has such a directory too.
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -27,7 +28,7 @@ pub(super) struct Layout {
     store: Arc<ImageStore>,
     pub(super) dir: PathBuf,
     /// The image's layers that this pull has pinned: the store does not remove them before the pull ends.
-    pinned: Vec<Digest>,
+    pub(super) pinned: Vec<Digest>,
     /// The layers in `pinned` that are already on the node and need not be fetched.
     pub(super) reused: ReusedLayers,
 }

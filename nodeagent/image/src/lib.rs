@@ -5,21 +5,26 @@
 //! - [`ImageStore`] keeps images. It loads them from archives, saves them to archives, and gives a container the
 //!   directories of its image's layers.
 //! - [`pull::Puller`] pulls images from registries into a store.
+//! - [`cluster::ClusterImageStore`] has the table of the images that belong to the cluster. It keeps their blobs, and
+//!   fetches them into a store.
 //! - [`secrets`] reads the credentials in a pod's imagePullSecrets.
 //! - [`gc`] chooses the images that the agent can remove.
 //!
 //! # Tasks
 //!
-//! This crate starts no task that lives as long as the process. It has three kinds of short tasks:
+//! This crate starts no task that lives as long as the process. It has four kinds of short tasks:
 //!
 //! - A blocking task of tokio loads an archive.
 //! - After a failed pull, a task keeps the fetched data for ten minutes, for the next attempt, and then deletes it.
+//! - After an archive is described for the cluster, a task keeps its unpacked layers for a minute.
 //! - After a failed pull, a thread removes the layers that belong to no image.
 //!
 //! # Files
 //!
 //! The store keeps one JSON record per image in `<data-dir>/images`. It keeps each layer once, unpacked, in
-//! `<data-dir>/layers/<diff id>/fs`, ready to be a lower directory of an overlayfs mount.
+//! `<data-dir>/layers/<diff id>/fs`, ready to be a lower directory of an overlayfs mount. A node of a cluster with
+//! loaded images also has their table in `<data-dir>/images/cluster-table`. A *keeper* of such an image has its blobs in
+//! `<data-dir>/images/blobs`, because a tar that is made from an unpacked layer has another digest.
 //!
 //! Terms of the OCI image specification: a *manifest* lists an image's *config* and its *layers*; an *index* lists
 //! manifests, one for each platform. All of these are stored and sent as *blobs*, named by their digest. A layer's
@@ -34,6 +39,7 @@
 pub mod access;
 mod archive;
 mod certs;
+pub mod cluster;
 mod error;
 pub mod gc;
 mod implied;

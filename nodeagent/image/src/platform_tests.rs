@@ -11,7 +11,7 @@ const NAME: &str = "minipod.local/x:1";
 
 /// An OCI layout with an image of the name [`NAME`] for each architecture and variant. The index names the platform
 /// only together with a variant. Each image's command is its variant.
-fn archive(platforms: &[(&str, &str)]) -> Vec<u8> {
+pub(super) fn archive(platforms: &[(&str, &str)]) -> Vec<u8> {
     let mut tar = Builder::new(Vec::new());
     let mut add = |name: Option<&str>, content: serde_json::Value| {
         let bytes = content.to_string().into_bytes();

@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use minipod_cluster_images::ImageVersion;
 pub(super) use minipod_component_base::version::architecture;
 use serde::{Deserialize, Serialize};
 use sha2::{Digest as _, Sha256};
@@ -86,6 +87,29 @@ pub struct ImageConfig {
     pub volumes: Vec<String>,
 }
 
+/// How a name of an image is related to the cluster's image of that name.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub(super) enum NameOrigin {
+    /// The cluster has given the name, and can take it back.
+    Cluster,
+    /// A load into this node has given the name. It wins while the cluster's current version is this one.
+    Overrides { id: String, load: u64 },
+}
+
+impl NameOrigin {
+    pub(super) fn overriding(current: &ImageVersion) -> Self {
+        Self::Overrides { id: current.id.clone(), load: current.load }
+    }
+}
+
+/// A warning if an image for this architecture may not run on this node.
+pub(super) fn platform_warning(image_arch: &str) -> Option<String> {
+    let is_foreign = !image_arch.is_empty() && image_arch != architecture();
+    is_foreign
+        .then(|| format!("the image says that it is for linux/{image_arch}, and this node is linux/{}", architecture()))
+}
+
 /// One image on this node.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
@@ -104,6 +128,9 @@ pub struct ImageRecord {
     /// has one, otherwise of the manifest. A name that was loaded from a file has no entry.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub pulled: BTreeMap<String, Digest>,
+    /// By image name. A name without an entry yields to the cluster's image of that name, and outlives it.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub(super) name_origins: BTreeMap<String, NameOrigin>,
     /// Whether all names were from registries, when the image last lost one to a newer image.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub was_pulled: bool,
@@ -161,8 +188,12 @@ impl ImageRecord {
     /// A warning when the image is for another architecture than the node's.
     #[must_use]
     pub fn platform_warning(&self) -> Option<String> {
-        let image_arch = Some(&self.foreign_architecture).filter(|image_arch| !image_arch.is_empty())?;
-        Some(format!("the image says that it is for linux/{image_arch}, and this node is linux/{}", architecture()))
+        platform_warning(&self.foreign_architecture)
+    }
+
+    /// Whether a pod without credentials may use the image.
+    pub(super) fn is_for_all_pods(&self) -> bool {
+        self.access.allows_in_any_repository(&self.id, |_| Vec::new())
     }
 
     /// The repositories of the image's names.

@@ -31,6 +31,7 @@ use super::error::{io_error, too_big};
 use super::keyring::Keyring;
 use super::layout::{Layout, run_blocking};
 pub use super::progress::{Fetched, Progress};
+use super::record::architecture;
 pub use super::registries::{Address, Credentials, DEFAULT_CERTS_DIR, Registries};
 use super::registry::{Clients, Registry, RequestedImage};
 use super::{Digest, ImageError, ImageRecord, ImageStore, LoadOptions, Reference};
@@ -235,7 +236,7 @@ impl Puller {
             self.fetch_manifests(attempt, &layout).await?;
         let config_bytes = attempt.small_blob(&config, self.store.limits().metadata_bytes).await?;
         run_blocking(|| layout.write(&config.digest, &config_bytes))?;
-        let parsed = archive::parse_config(&config_bytes, &config.digest, requires_native_arch);
+        let parsed = archive::parse_config(&config_bytes, &config.digest, requires_native_arch.then(architecture));
         if let Some(kind) = type_of_artifact(&config, artifact_type.as_deref(), parsed.is_ok()) {
             let artifact = format!("{} is an artifact of type {kind}, not an image", attempt.image);
             return Err(ImageError::Unsupported(artifact).into());

@@ -17,14 +17,26 @@ use minipod_component_base::lock;
 use minipod_component_base::report::chain;
 use tokio::io::AsyncWriteExt as _;
 
-use super::{ImageStore, LoadOptions};
+use super::{ClusterName, ImageStore, LoadOptions};
 use crate::access::{Access, LayerAccess};
 use crate::archive::{self, Archive, PlannedImage, PlannedLayer};
 use crate::error::{io_error, too_big};
 use crate::layers::UnpackLock;
-use crate::layout::run_blocking;
+use crate::layout::{Layout, run_blocking};
+use crate::record::{NameOrigin, architecture};
 use crate::unpack::{self, Budget};
 use crate::{Digest, ImageError, ImageRecord, implied};
+
+/// How far a load can trust the digests of its layers' blobs.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum BlobTrust {
+    /// An archive claims them.
+    Claimed,
+    /// The node has compared each blob with its digest.
+    Checked,
+    /// As `Checked`, and the load has to show that each blob unpacks to its layer.
+    ToProve,
+}
 
 /// The state of one load.
 struct Load<'a, 'l> {
@@ -38,6 +50,7 @@ struct Load<'a, 'l> {
     /// Layers that the archive's images may use without a check of permissions: this load has unpacked them from the
     /// archive, or the pull has checked them already.
     usable_layers: HashSet<Digest>,
+    trust: BlobTrust,
 }
 
 /// Records the origin of an image. A registry decides which pods may use a pulled image. All pods may use an image that
@@ -56,6 +69,11 @@ fn record_origin(record: &mut ImageRecord, options: &LoadOptions) {
     }
     for name in record.repositories().collect::<Vec<_>>() {
         record.access.grant(&id, &name, None);
+    }
+    for name in &record.names {
+        if let Some((_, current)) = options.cluster_images.find(name, architecture()) {
+            record.name_origins.insert(name.clone(), NameOrigin::overriding(current));
+        }
     }
 }
 
@@ -91,16 +109,66 @@ impl ImageStore {
         archive: PathBuf,
         options: LoadOptions,
     ) -> Result<Vec<ImageRecord>, ImageError> {
-        let failed = io_error("load", &archive);
+        let store = self.clone();
+        self.in_load_slot(move || store.load(&archive, &options)).await
+    }
+
+    /// Runs work that unpacks layers on a separate thread, when a slot is free.
+    pub(crate) async fn in_load_slot<T: Send + 'static>(
+        &self,
+        work: impl FnOnce() -> Result<T, ImageError> + Send + 'static,
+    ) -> Result<T, ImageError> {
         // An error is impossible, because this semaphore is never closed.
         let permit = self.load_slots.clone().acquire_owned().await;
-        let store = self.clone();
-        let loading = tokio::task::spawn_blocking(move || {
+        let working = tokio::task::spawn_blocking(move || {
             // The slot becomes free when the work ends, even if the caller no longer waits for the result.
             let _permit = permit;
-            store.load(&archive, &options)
+            work()
         });
-        loading.await.unwrap_or_else(|error| Err(failed(io::Error::other(error))))
+        working.await.unwrap_or_else(|error| Err(io_error("load an image into", &self.root)(io::Error::other(error))))
+    }
+
+    /// Loads a version of one of the cluster's images. `layout` has the checked blobs of all layers that it has not
+    /// reused. Blocks.
+    pub(crate) fn load_version(
+        &self,
+        layout: &mut Layout,
+        source: &Archive,
+        image: PlannedImage,
+        name: &ClusterName,
+    ) -> Result<ImageRecord, ImageError> {
+        let options = LoadOptions { reused_layers: layout.reused.clone(), ..LoadOptions::default() };
+        let mut load = self.begin_load(&layout.dir, &mut layout.pinned, source, &options, BlobTrust::Checked);
+        let record = self.load_image(&mut load, image)?;
+        self.layers.flush(load.pinned)?;
+        let _records_guard = lock(&self.records_lock);
+        self.publish_version(record, name)
+    }
+
+    /// Shows that checked blobs unpack to their layers, and returns the diff ids. Adds the layers to `pinned`. Blocks.
+    pub(crate) fn unpack_layers(
+        &self,
+        work_dir: &Path,
+        pinned: &mut Vec<Digest>,
+        source: &Archive,
+        layers: &[&PlannedLayer],
+    ) -> Result<Vec<Digest>, ImageError> {
+        let options = LoadOptions::default();
+        let mut load = self.begin_load(work_dir, pinned, source, &options, BlobTrust::ToProve);
+        layers.iter().map(|layer| Ok(self.load_layer(&mut load, layer)?.0)).collect()
+    }
+
+    fn begin_load<'a>(
+        &'a self,
+        work_dir: &'a Path,
+        pinned: &'a mut Vec<Digest>,
+        source: &'a Archive,
+        options: &'a LoadOptions,
+        trust: BlobTrust,
+    ) -> Load<'a, 'a> {
+        // One budget for all images: an archive of many images has the same limits as an archive of one.
+        let (budget, usable_layers) = (Budget::new(&self.options.limits), options.reused_layers.layers.clone());
+        Load { work_dir, source, budget, pinned, options, usable_layers, trust }
     }
 
     fn load_in(
@@ -119,9 +187,8 @@ impl ImageStore {
         }
         let source = Archive::open(&archive, limits)?;
         let planned = archive::plan(&source, options, limits)?;
-        // One budget for all images: an archive of many images has the same limits as an archive of one.
-        let usable_layers = options.reused_layers.layers.clone();
-        let mut load = Load { work_dir, source: &source, budget: Budget::new(limits), pinned, options, usable_layers };
+        let trust = if options.pulled.is_some() { BlobTrust::Checked } else { BlobTrust::Claimed };
+        let mut load = self.begin_load(work_dir, pinned, &source, options, trust);
         let mut loaded = Vec::new();
         for image in planned {
             let mut record = self.load_image(&mut load, image)?;
@@ -160,8 +227,7 @@ impl ImageStore {
             sizes.insert(diff.clone(), bytes);
             layers.push(diff);
         }
-        let id_of_content = || Digest::of(&serde_json::to_vec(&(&image.config, &layers)).unwrap_or_default());
-        let id = image.id.unwrap_or_else(id_of_content);
+        let id = image.id_with(&layers);
         layers.extend(self.load_implied(load, &layers)?);
         let mut record = ImageRecord {
             id,
@@ -169,9 +235,10 @@ impl ImageStore {
             manifest_digest: image.manifests.first().cloned(),
             digests: BTreeMap::new(),
             pulled: BTreeMap::new(),
+            name_origins: BTreeMap::new(),
             was_pulled: false,
             config: image.config,
-            foreign_architecture: image.foreign_architecture,
+            foreign_architecture: if image.architecture == architecture() { String::new() } else { image.architecture },
             layers,
             size_bytes: sizes.values().sum(),
             loaded_wall_ms: minipod_component_base::clock::wall_ms(),
@@ -204,7 +271,7 @@ impl ImageStore {
             if !unpacked.is_complete {
                 return Err(ImageError::Malformed(format!("layer {label} has no end: it is cut short")));
             }
-            self.pin(load, &unpacked.diff);
+            lock(&self.pin(load, &unpacked.diff)).insert(unpacked.blob.clone());
         }
         implied::write(&dir, &unpacked.implied)?;
         write_size(&dir, unpacked.bytes)?;
@@ -222,11 +289,14 @@ impl ImageStore {
     fn can_reuse(&self, load: &Load<'_, '_>, layer: &PlannedLayer, diff: &Digest, blobs: &HashSet<Digest>) -> bool {
         let LoadOptions { pulled, pod_credentials, .. } = load.options;
         let repository = pulled.as_ref().map_or("", |reference| reference.repository.as_str());
-        // The pull has fetched the layer's blob and compared it with its digest. If an earlier load has unpacked a blob
-        // with the same digest into this layer, unpacking the blob again would give the same layer.
-        let has_fetched_same_blob = || pulled.is_some() && layer.blob.as_ref().is_some_and(|blob| blobs.contains(blob));
+        // If an earlier load has unpacked a blob with the same digest into this layer, unpacking the blob again would
+        // give the same layer. A blob without compression is its own proof.
+        let is_proven = layer.blob.as_ref().is_some_and(|blob| blob == diff || blobs.contains(blob));
+        if load.trust == BlobTrust::ToProve {
+            return is_proven;
+        }
         load.usable_layers.contains(diff)
-            || has_fetched_same_blob()
+            || (is_proven && load.trust == BlobTrust::Checked)
             || self.layer_access(diff, repository, pod_credentials.as_ref()) == Some(LayerAccess::RepositoryUsers)
     }
 
@@ -252,7 +322,7 @@ impl ImageStore {
     }
 
     /// Writes the record, and removes its names from the images that had them before.
-    fn publish(&self, mut record: ImageRecord) -> Result<ImageRecord, ImageError> {
+    pub(super) fn publish(&self, mut record: ImageRecord) -> Result<ImageRecord, ImageError> {
         let mut changed = Vec::new();
         for other in self.all() {
             if other.id == record.id {
@@ -271,6 +341,8 @@ impl ImageStore {
                 for (repository, digests) in &other.digests {
                     record.digests.entry(repository.clone()).or_default().add_older(digests);
                 }
+                let origins = other.name_origins.iter().filter(|(name, _)| !record.names.contains(name));
+                record.name_origins.extend(origins.map(|(name, origin)| (name.clone(), origin.clone())));
                 record.names.extend(
                     other.names.iter().filter(|name| !record.names.contains(name)).cloned().collect::<Vec<_>>(),
                 );
@@ -279,6 +351,7 @@ impl ImageStore {
                 other.was_pulled = !other.may_be_loaded();
                 other.names.retain(|name| !record.names.contains(name));
                 other.pulled.retain(|name, _| !record.names.contains(name));
+                other.name_origins.retain(|name, _| !record.names.contains(name));
                 changed.push(other);
             }
         }

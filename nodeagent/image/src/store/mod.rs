@@ -3,6 +3,7 @@
 //! Each image has a *record*, a JSON file with its names, config and layers. The layers are unpacked directories, which
 //! images share. A *load* adds the images of an archive. A *pull* downloads an image from a registry and then loads it.
 
+mod cluster_names;
 mod load;
 
 use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
@@ -11,11 +12,13 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, PoisonError, RwLock};
 
+use minipod_cluster_images::ImageTable;
 use minipod_component_base::clock::{boot_ms, wall_ms};
 use minipod_component_base::lock;
 use minipod_fs::replace::{Fsync, ReadableBy, replace};
 use tokio::sync::Semaphore;
 
+pub(super) use self::cluster_names::ClusterName;
 use super::access::{LayerAccess, PodCredentials};
 use super::error::io_error;
 use super::layers::{Layers, Removed};
@@ -119,6 +122,8 @@ pub struct LoadOptions {
     pub entrypoint: Vec<String>,
     /// Environment for a plain root file system, `NAME=value`. Empty: only a usual PATH.
     pub env: Vec<String>,
+    /// The cluster's images. A loaded image wins over the one of its name, until that one changes.
+    pub cluster_images: Arc<ImageTable>,
 }
 
 /// All images of this node. Share it by [`Arc`]; every method may be called from any thread. Methods that are not
@@ -244,6 +249,7 @@ impl ImageStore {
         let mut record = ImageRecord::clone(&found);
         record.names.retain(|other| *other != name);
         record.pulled.remove(&name);
+        record.name_origins.remove(&name);
         // When a repository loses its last name, the image's digests in that repository are deleted too.
         let remaining: HashSet<String> = record.repositories().collect();
         record.digests.retain(|repository, _| remaining.contains(repository));
@@ -442,6 +448,14 @@ impl ImageStore {
         &self.options.limits
     }
 
+    pub(super) fn is_durable(&self) -> bool {
+        self.options.durable
+    }
+
+    pub(super) fn records_dir(&self) -> PathBuf {
+        self.root.join("images")
+    }
+
     fn layers_of_images(&self) -> HashSet<Digest> {
         self.all().iter().flat_map(|image| image.layers.clone()).collect()
     }
@@ -460,7 +474,7 @@ impl ImageStore {
     }
 
     fn record_file(&self, id: &Digest) -> PathBuf {
-        self.root.join("images").join(format!("{}.json", id.hex()))
+        self.records_dir().join(format!("{}.json", id.hex()))
     }
 
     fn write_record(&self, record: &ImageRecord) -> Result<(), ImageError> {

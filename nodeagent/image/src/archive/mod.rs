@@ -4,39 +4,28 @@
 //! An *oci-layout* has an `index.json`, and *blobs*: files that are named by their digest. A *docker-archive* is the
 //! output of `docker save` and has a `manifest.json`. A layer's *diff id* is the digest of its uncompressed tar.
 
+mod files;
+mod platforms;
+
 use std::collections::HashMap;
-use std::fs::File;
-use std::io::{BufReader, Read, Seek, SeekFrom};
-use std::path::{Path, PathBuf};
 
 use serde::Deserialize;
 
-use super::error::{io_error, too_big};
+pub(super) use self::files::{Archive, blob_name, mismatch};
+pub(super) use self::platforms::{plan_all, plan_version};
+use super::error::too_big;
 use super::record::architecture;
 use super::store::Limits;
-use super::tarball::{Tar, from_io};
 use super::{Digest, ImageConfig, ImageError, LoadKind, LoadOptions, Reference};
 
-/// Maximum number of files in a tar whose positions the agent keeps. An archive of images stays below this limit. A
-/// root file system may exceed it, but is unpacked as one layer and needs no positions.
-const MAX_INDEXED: usize = 20_000;
 /// Maximum depth of indexes that point to other indexes.
 pub(super) const MAX_INDEX_DEPTH: usize = 3;
 /// Maximum number of images in one archive.
 const MAX_IMAGES: usize = 64;
 const DEFAULT_PATH: &str = "PATH=/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin";
 
-/// The archive that blobs are read from.
-#[derive(Debug)]
-pub(super) enum Archive {
-    /// A directory with an oci-layout.
-    Dir(PathBuf),
-    /// A tar file, and the offset and size in bytes of each file in it, by the file's name.
-    Tar(PathBuf, HashMap<String, (u64, u64)>),
-}
-
 /// One image to load.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(super) struct PlannedImage {
     pub(super) names: Vec<String>,
     /// The digest of the image's config. `None` for a root file system, whose id is known only after its layer is
@@ -46,9 +35,26 @@ pub(super) struct PlannedImage {
     /// image's name stands for the first of these digests.
     pub(super) manifests: Vec<Digest>,
     pub(super) config: ImageConfig,
-    /// The architecture in the image's config, if it is not this machine's. Otherwise empty.
-    pub(super) foreign_architecture: String,
+    /// The config's file in the archive. Empty for a root file system.
+    pub(super) config_file: String,
+    /// The architecture in the image's config. May be empty.
+    pub(super) architecture: String,
+    /// The architecture for which an index lists the image.
+    indexed_architecture: Option<String>,
     pub(super) layers: Vec<PlannedLayer>,
+}
+
+impl PlannedImage {
+    /// The architecture of the nodes that get this image. Some builders write their own into the config.
+    pub(super) fn listed_architecture(&self) -> &str {
+        self.indexed_architecture.as_ref().unwrap_or(&self.architecture)
+    }
+
+    /// The image's id. That of a root file system follows from the diff ids.
+    pub(super) fn id_with(&self, diff_ids: &[Digest]) -> Digest {
+        let of_content = || Digest::of(&serde_json::to_vec(&(&self.config, diff_ids)).unwrap_or_default());
+        self.id.clone().unwrap_or_else(of_content)
+    }
 }
 
 /// One layer of an image.
@@ -62,138 +68,31 @@ pub(super) struct PlannedLayer {
     pub(super) diff: Option<Digest>,
 }
 
-// ---------------------------------------------------------------------------------------------------------- archive
-
-impl Archive {
-    /// Opens an archive. For a tar it also finds the positions of the files.
-    pub(super) fn open(path: &Path, limits: &Limits) -> Result<Self, ImageError> {
-        if path.is_dir() {
-            return Ok(Self::Dir(path.to_owned()));
-        }
-        let file = File::open(path).map_err(io_error("open", path))?;
-        let mut tar = Tar::seekable(BufReader::new(file), limits.metadata_bytes);
-        let (mut files, mut links, mut entries) = (HashMap::new(), Vec::new(), 0_u64);
-        while let Some(entry) = tar.next()? {
-            entries += 1;
-            if entries > limits.entries {
-                return Err(too_big(limits.entries, "entries", "the archive"));
-            }
-            let Ok(name) = std::str::from_utf8(&entry.path) else { continue };
-            let name = name.strip_prefix("./").unwrap_or(name);
-            if !is_image_file(name) || files.len() + links.len() >= MAX_INDEXED {
-                continue;
-            }
-            if entry.kind.is_file() {
-                files.insert(name.to_owned(), (entry.offset, entry.size));
-            } else if entry.kind.is_symlink() {
-                links.push((name.to_owned(), resolve_link_target(name, &String::from_utf8_lossy(&entry.link))));
-            }
-        }
-        // Docker before version 25 saves a repeated layer once, and writes a symlink for each repetition.
-        for (name, target) in links {
-            if let Some(extent) = files.get(&target).copied() {
-                files.insert(name, extent);
-            }
-        }
-        Ok(Self::Tar(path.to_owned(), files))
-    }
-
-    fn has(&self, name: &str) -> bool {
-        match self {
-            Self::Dir(dir) => dir.join(name).is_file(),
-            Self::Tar(_, files) => files.contains_key(name),
-        }
-    }
-
-    /// Opens the file `name` of the archive. `name` needs no check for `..`: an [`Archive::Dir`] comes only from a
-    /// pull, whose files are named by constants or digests.
-    pub(super) fn read(&self, name: &str) -> Result<Box<dyn Read>, ImageError> {
-        match self {
-            Self::Tar(path, _) if name.is_empty() => Ok(Box::new(File::open(path).map_err(io_error("open", path))?)),
-            Self::Dir(dir) => {
-                let path = dir.join(name);
-                match File::open(&path) {
-                    Err(error) if error.kind() == std::io::ErrorKind::NotFound => Err(missing_file(name)),
-                    file => Ok(Box::new(file.map_err(io_error("open", &path))?)),
-                }
-            }
-            Self::Tar(path, files) => {
-                let (offset, size) = *files.get(name).ok_or_else(|| missing_file(name))?;
-                let mut file = File::open(path).map_err(io_error("open", path))?;
-                file.seek(SeekFrom::Start(offset)).map_err(io_error("seek in", path))?;
-                Ok(Box::new(file.take(size)))
-            }
-        }
-    }
-
-    fn read_small(&self, name: &str, limits: &Limits) -> Result<Vec<u8>, ImageError> {
-        let limit = limits.metadata_bytes;
-        let mut bytes = Vec::new();
-        self.read(name)?.take(limit + 1).read_to_end(&mut bytes).map_err(from_io)?;
-        if bytes.len() as u64 > limit {
-            return Err(too_big(limit, "bytes", name));
-        }
-        Ok(bytes)
-    }
-
-    /// Reads a small blob of an oci-layout and compares it with its digest.
-    fn blob(&self, digest: &Digest, limits: &Limits) -> Result<Vec<u8>, ImageError> {
-        let bytes = self.read_small(&blob_name(digest), limits)?;
-        let actual = Digest::of(&bytes);
-        if actual == *digest { Ok(bytes) } else { Err(mismatch("blob", digest, &actual)) }
-    }
-}
-
-fn is_image_file(name: &str) -> bool {
-    let plain = !name.starts_with('/') && name.split('/').all(|part| !matches!(part, "" | "." | ".."));
-    plain
-        && (matches!(name, "oci-layout" | "index.json" | "manifest.json")
-            || name.starts_with("blobs/sha256/")
-            // The names in a docker-archive depend on the tool: docker writes `ID.json` and `ID/layer.tar`, crane and
-            // kaniko write `sha256:ID` and `ID.tar.gz`.
-            || name.split('/').count() <= 2)
-}
-
-/// The target of a symlink in the archive. `..` never leads out of the archive.
-fn resolve_link_target(name: &str, target: &str) -> String {
-    let mut parts: Vec<&str> = name.split('/').collect();
-    parts.pop();
-    for part in target.split('/') {
-        match part {
-            "" | "." => {}
-            ".." => drop(parts.pop()),
-            part => parts.push(part),
-        }
-    }
-    parts.join("/")
-}
-
-pub(super) fn blob_name(digest: &Digest) -> String {
-    format!("blobs/sha256/{}", digest.hex())
-}
-
-fn missing_file(name: &str) -> ImageError {
-    ImageError::Malformed(format!("{name} is named, but is not in the archive"))
-}
-
-pub(super) fn mismatch(what: &str, expected: &Digest, actual: &Digest) -> ImageError {
-    ImageError::DigestMismatch { what: what.to_owned(), expected: expected.to_string(), actual: actual.to_string() }
-}
-
-// ----------------------------------------------------------------------------------------------------------- images
-
 /// Reads which images and layers the archive contains, and decides on the images' names.
 pub(super) fn plan(archive: &Archive, options: &LoadOptions, limits: &Limits) -> Result<Vec<PlannedImage>, ImageError> {
-    let given_name = match &options.pulled {
-        Some(reference) => Some(reference.to_string()),
-        None => options.name.as_deref().filter(|name| !name.is_empty()).map(normalised_name).transpose()?,
-    };
-    let mut images = match archive {
+    let name = given_name(options)?;
+    let images = match archive {
         _ if options.kind == LoadKind::Rootfs => vec![rootfs(archive, options)?],
-        _ if archive.has("index.json") && archive.has("oci-layout") => oci_layout(archive, limits)?,
+        _ if archive.is_oci_layout() => oci_layout(archive, limits)?,
         _ if archive.has("manifest.json") => docker_archive(archive, limits)?,
         _ => vec![rootfs(archive, options)?],
     };
+    with_names(images, name, limits)
+}
+
+fn given_name(options: &LoadOptions) -> Result<Option<String>, ImageError> {
+    match &options.pulled {
+        Some(reference) => Ok(Some(reference.to_string())),
+        None => options.name.as_deref().filter(|name| !name.is_empty()).map(normalised_name).transpose(),
+    }
+}
+
+/// Decides on the names of the images for one architecture, and checks the number of their layers.
+fn with_names(
+    mut images: Vec<PlannedImage>,
+    given_name: Option<String>,
+    limits: &Limits,
+) -> Result<Vec<PlannedImage>, ImageError> {
     match (given_name, images.as_mut_slice()) {
         (Some(name), [only]) => only.names = vec![name],
         (Some(_), several) => {
@@ -219,18 +118,20 @@ fn normalised_name(name: &str) -> Result<String, ImageError> {
 }
 
 fn rootfs(archive: &Archive, options: &LoadOptions) -> Result<PlannedImage, ImageError> {
-    if let Archive::Dir(dir) = archive {
-        return Err(ImageError::Malformed(format!("{} is a directory, but no oci-layout", dir.display())));
+    match archive {
+        Archive::Dir(dir) => Err(ImageError::Malformed(format!("{} is a directory, but no oci-layout", dir.display()))),
+        Archive::Listed(_) => Err(ImageError::Malformed("it has neither index.json nor manifest.json".to_owned())),
+        Archive::Tar(..) => Ok(rootfs_image(options.entrypoint.clone(), &options.env)),
     }
-    let env = if options.env.is_empty() { vec![DEFAULT_PATH.to_owned()] } else { options.env.clone() };
-    Ok(PlannedImage {
-        names: Vec::new(),
-        id: None,
-        manifests: Vec::new(),
-        config: ImageConfig { entrypoint: options.entrypoint.clone(), env, ..ImageConfig::default() },
-        foreign_architecture: String::new(),
+}
+
+fn rootfs_image(entrypoint: Vec<String>, env: &[String]) -> PlannedImage {
+    let env = if env.is_empty() { vec![DEFAULT_PATH.to_owned()] } else { env.to_vec() };
+    PlannedImage {
+        config: ImageConfig { entrypoint, env, ..ImageConfig::default() },
         layers: vec![PlannedLayer { name: String::new(), blob: None, diff: None }],
-    })
+        ..PlannedImage::default()
+    }
 }
 
 /// Reads `null` like an absent field, as OCI's config.md demands for all optional fields. Go programs write `null` for
@@ -250,16 +151,24 @@ struct Index {
 }
 
 impl Index {
-    /// The error for an index without an image for this machine.
-    fn nothing_fits(&self, label: &str) -> ImageError {
+    /// The entries of index.json that a machine loads.
+    fn entries_for(&self, architecture: &str) -> impl Iterator<Item = &Descriptor> {
+        self.manifests.iter().filter(move |entry| {
+            platform_rank(entry, architecture).is_some()
+                && !self.manifests.iter().any(|other| is_better_variant(other, entry, architecture))
+        })
+    }
+
+    /// The error for an index without an image for a machine.
+    fn nothing_fits(&self, label: &str, architecture: &str) -> ImageError {
         if self.manifests.is_empty() {
-            return ImageError::Malformed(format!("{label} has no image for linux/{}", architecture()));
+            return ImageError::Malformed(format!("{label} has no image for linux/{architecture}"));
         }
         // Attestations have the platform unknown/unknown.
         let platforms = self.manifests.iter().filter_map(|it| it.platform.as_ref()).filter(|it| it.os != "unknown");
         let name = |it: &Platform| format!("{}/{}/{}", it.os, it.architecture, it.variant).trim_end_matches('/').into();
         let offered = platforms.take(MAX_IMAGES).map(name).collect();
-        ImageError::NoneForNode { index: label.to_owned(), architecture: architecture(), offered }
+        ImageError::NoneForNode { index: label.to_owned(), architecture: architecture.to_owned(), offered }
     }
 }
 
@@ -347,48 +256,54 @@ fn parse_json<'a, T: Deserialize<'a>>(label: &str, bytes: &'a [u8]) -> Result<T,
     serde_json::from_slice(bytes).map_err(|error| ImageError::Malformed(format!("{label}: {error}")))
 }
 
-fn oci_layout(archive: &Archive, limits: &Limits) -> Result<Vec<PlannedImage>, ImageError> {
+fn read_index(archive: &Archive, limits: &Limits) -> Result<Index, ImageError> {
     let index: Index = parse_json("index.json", &archive.read_small("index.json", limits)?)?;
     if index.manifests.len() > MAX_IMAGES {
         return Err(too_big(MAX_IMAGES as u64, "images", "index.json"));
     }
-    let mut images: Vec<PlannedImage> = Vec::new();
-    for entry in &index.manifests {
-        if platform_rank(entry).is_none() || index.manifests.iter().any(|other| is_better_variant(other, entry)) {
-            continue;
-        }
-        let mut image = oci_image(archive, entry, limits, 0)?;
-        image.names = image_names(entry)?;
-        // The index lists an image once for each of its names.
-        match images.iter_mut().find(|other| other.id == image.id) {
-            Some(other) => {
-                other.names.append(&mut image.names);
-                let more = image.manifests.into_iter().filter(|digest| !other.manifests.contains(digest));
-                other.manifests.extend(more.collect::<Vec<_>>());
-            }
-            None => images.push(image),
-        }
+    Ok(index)
+}
+
+fn oci_layout(archive: &Archive, limits: &Limits) -> Result<Vec<PlannedImage>, ImageError> {
+    let (index, mut images) = (read_index(archive, limits)?, Vec::new());
+    for entry in index.entries_for(architecture()) {
+        add_image(&mut images, oci_image(archive, entry, architecture(), limits, 0)?, entry)?;
     }
     if images.is_empty() {
-        return Err(index.nothing_fits("index.json"));
+        return Err(index.nothing_fits("index.json", architecture()));
     }
     Ok(images)
 }
 
-/// Whether two entries of index.json are variants with one name, of which `one` fits this machine better.
-fn is_better_variant(one: &Descriptor, other: &Descriptor) -> bool {
+/// Adds the image of an entry of index.json, which lists an image once for each of its names.
+fn add_image(images: &mut Vec<PlannedImage>, mut image: PlannedImage, entry: &Descriptor) -> Result<(), ImageError> {
+    image.names = image_names(entry)?;
+    match images.iter_mut().find(|other| other.id == image.id) {
+        Some(other) => {
+            other.names.append(&mut image.names);
+            let more = image.manifests.into_iter().filter(|digest| !other.manifests.contains(digest));
+            other.manifests.extend(more.collect::<Vec<_>>());
+        }
+        None => images.push(image),
+    }
+    Ok(())
+}
+
+/// Whether two entries of index.json are variants with one name, of which `one` fits a machine better.
+fn is_better_variant(one: &Descriptor, other: &Descriptor, architecture: &str) -> bool {
     let name = |entry| image_names(entry).ok().filter(|names| !names.is_empty());
-    let is_better = platform_rank(one).is_some_and(|rank| Some(rank) < platform_rank(other));
+    let is_better =
+        platform_rank(one, architecture).is_some_and(|rank| Some(rank) < platform_rank(other, architecture));
     is_better && other.has_platform() && name(one).is_some_and(|names| Some(names) == name(other))
 }
 
-/// How well an entry of an index fits this machine; the lowest value fits best. The value is a rank, and the name of
+/// How well an entry of an index fits a machine; the lowest value fits best. The value is a rank, and the name of
 /// the CPU variant to break ties. `None`: the entry is for other machines.
-fn platform_rank(entry: &Descriptor) -> Option<(u8, &str)> {
+fn platform_rank<'a>(entry: &'a Descriptor, architecture: &str) -> Option<(u8, &'a str)> {
     match &entry.platform {
         // The entry names no platform. Only the image's config will show whether the image fits.
         None => Some((1, "")),
-        Some(platform) if platform.os != "linux" || platform.architecture != architecture() => None,
+        Some(platform) if platform.os != "linux" || platform.architecture != architecture => None,
         Some(platform) => Some(match platform.variant.as_str() {
             // The baseline variants: every amd64 processor runs `v1`, and every arm64 processor runs `v8`.
             "" | "v1" | "v8" => (0, ""),
@@ -409,42 +324,61 @@ fn image_names(entry: &Descriptor) -> Result<Vec<String>, ImageError> {
 /// The content of a manifest or an index.
 #[derive(Debug)]
 pub(super) enum ManifestContent {
-    /// An index, reduced to the entry that fits this machine best.
+    /// An index, reduced to the entry that fits the machine best.
     Index(Descriptor),
     /// The manifest of one image.
     Image { config: Descriptor, layers: Vec<Descriptor> },
 }
 
-/// Reads a manifest or an index. `label` is its name for errors.
+fn is_index(media_type: &str) -> bool {
+    media_type.ends_with(".image.index.v1+json") || media_type.ends_with("manifest.list.v2+json")
+}
+
+/// Reads a manifest or an index for this machine. `label` is its name for errors.
 pub(super) fn parse_manifest(label: &str, media_type: &str, bytes: &[u8]) -> Result<ManifestContent, ImageError> {
-    if media_type.ends_with(".image.index.v1+json") || media_type.ends_with("manifest.list.v2+json") {
+    parse_manifest_for(architecture(), label, media_type, bytes)
+}
+
+fn parse_manifest_for(
+    architecture: &str,
+    label: &str,
+    media_type: &str,
+    bytes: &[u8],
+) -> Result<ManifestContent, ImageError> {
+    if is_index(media_type) {
         let index: Index = parse_json(label, bytes)?;
-        let fitting = index.manifests.iter().filter(|entry| platform_rank(entry).is_some());
-        let best = fitting.min_by_key(|entry| platform_rank(entry));
-        return best.cloned().map(ManifestContent::Index).ok_or_else(|| index.nothing_fits(label));
+        let fitting = index.manifests.iter().filter(|entry| platform_rank(entry, architecture).is_some());
+        let best = fitting.min_by_key(|entry| platform_rank(entry, architecture));
+        return best.cloned().map(ManifestContent::Index).ok_or_else(|| index.nothing_fits(label, architecture));
     }
     let Manifest { config, layers } = parse_json(label, bytes)?;
     Ok(ManifestContent::Image { config, layers })
 }
 
-fn oci_image(archive: &Archive, entry: &Descriptor, limits: &Limits, depth: usize) -> Result<PlannedImage, ImageError> {
+fn oci_image(
+    archive: &Archive,
+    entry: &Descriptor,
+    architecture: &str,
+    limits: &Limits,
+    depth: usize,
+) -> Result<PlannedImage, ImageError> {
     let bytes = archive.blob(&entry.digest, limits)?;
     let label = format!("blob {}", entry.digest);
-    let (config_blob, blobs) = match parse_manifest(&label, &entry.media_type, &bytes)? {
+    let (config_blob, blobs) = match parse_manifest_for(architecture, &label, &entry.media_type, &bytes)? {
         ManifestContent::Index(_) if depth >= MAX_INDEX_DEPTH => {
             return Err(ImageError::Malformed("indexes are nested too deep".to_owned()));
         }
         ManifestContent::Index(inner) => {
-            let mut image = oci_image(archive, &inner, limits, depth + 1)?;
+            let mut image = oci_image(archive, &inner, architecture, limits, depth + 1)?;
             image.manifests.insert(0, entry.digest.clone());
             return Ok(image);
         }
         ManifestContent::Image { config, layers } => (config.digest, layers),
     };
     // Only the entries of a nested index are variants of one image. Those of index.json itself are separate images.
-    let requires_native_arch = depth > 0 && !entry.has_platform();
-    let Config { config, foreign_architecture, diff_ids } =
-        parse_config(&archive.blob(&config_blob, limits)?, &config_blob, requires_native_arch)?;
+    let required = (depth > 0 && !entry.has_platform()).then_some(architecture);
+    let Config { config, architecture, diff_ids } =
+        parse_config(&archive.blob(&config_blob, limits)?, &config_blob, required)?;
     if diff_ids.len() != blobs.len() {
         let (layers, ids) = (blobs.len(), diff_ids.len());
         return Err(ImageError::Malformed(format!("{label} has {layers} layers, and its config {ids}")));
@@ -456,10 +390,12 @@ fn oci_image(archive: &Archive, entry: &Descriptor, limits: &Limits, depth: usiz
     });
     Ok(PlannedImage {
         names: Vec::new(),
+        config_file: blob_name(&config_blob),
         id: Some(config_blob),
         manifests: vec![entry.digest.clone()],
         config,
-        foreign_architecture,
+        architecture,
+        indexed_architecture: entry.platform.as_ref().map(|platform| platform.architecture.clone()),
         layers: layers.collect(),
     })
 }
@@ -467,27 +403,26 @@ fn oci_image(archive: &Archive, entry: &Descriptor, limits: &Limits, depth: usiz
 /// The parts of an image's config that minipod uses.
 pub(super) struct Config {
     config: ImageConfig,
-    /// Empty if the image is for this machine's architecture.
-    foreign_architecture: String,
+    /// Empty if the image names none.
+    architecture: String,
     /// The lowest layer comes first.
     pub(super) diff_ids: Vec<Digest>,
 }
 
 /// Reads an image's config.
 ///
-/// With `requires_native_arch`, an image for another architecture is an error. Callers set this flag when they chose
+/// With `required`, an image for another architecture than that one is an error. Callers give it when they chose
 /// the manifest from an index entry without a platform. Only the config can then reveal a wrong choice.
 ///
 /// Otherwise any architecture is accepted: some builders write the architecture of their own machine, and the kernel
 /// may be able to run foreign programs (binfmt_misc).
-pub(super) fn parse_config(bytes: &[u8], digest: &Digest, requires_native_arch: bool) -> Result<Config, ImageError> {
+pub(super) fn parse_config(bytes: &[u8], digest: &Digest, required: Option<&str>) -> Result<Config, ImageError> {
     let file: ConfigFile = parse_json(&format!("config {digest}"), bytes)?;
     let (os, image_arch) = (if file.os.is_empty() { "linux" } else { &file.os }, &file.architecture);
-    let is_foreign = !image_arch.is_empty() && image_arch != architecture();
-    if os != "linux" || (requires_native_arch && is_foreign) {
-        return Err(ImageError::Unsupported(format!("an image for {os}/{image_arch} on linux/{}", architecture())));
+    if os != "linux" || required.is_some_and(|required| !image_arch.is_empty() && image_arch != required) {
+        let machine = required.unwrap_or(architecture());
+        return Err(ImageError::Unsupported(format!("an image for {os}/{image_arch} on linux/{machine}")));
     }
-    let foreign_architecture = if is_foreign { file.architecture } else { String::new() };
     let body = file.config.unwrap_or_default();
     let config = ImageConfig {
         entrypoint: body.entrypoint.unwrap_or_default(),
@@ -499,7 +434,7 @@ pub(super) fn parse_config(bytes: &[u8], digest: &Digest, requires_native_arch: 
         labels: body.labels.unwrap_or_default(),
         volumes: body.volumes.unwrap_or_default().into_keys().collect(),
     };
-    Ok(Config { config, foreign_architecture, diff_ids: file.rootfs.diff_ids })
+    Ok(Config { config, architecture: file.architecture, diff_ids: file.rootfs.diff_ids })
 }
 
 fn docker_archive(archive: &Archive, limits: &Limits) -> Result<Vec<PlannedImage>, ImageError> {
@@ -516,7 +451,7 @@ fn docker_archive(archive: &Archive, limits: &Limits) -> Result<Vec<PlannedImage
 fn docker_image(archive: &Archive, image: DockerImage, limits: &Limits) -> Result<PlannedImage, ImageError> {
     let bytes = archive.read_small(&image.config, limits)?;
     let id = Digest::of(&bytes);
-    let Config { config, foreign_architecture, diff_ids } = parse_config(&bytes, &id, false)?;
+    let Config { config, architecture, diff_ids } = parse_config(&bytes, &id, None)?;
     if diff_ids.len() != image.layers.len() {
         let (layers, ids) = (image.layers.len(), diff_ids.len());
         return Err(ImageError::Malformed(format!("manifest.json has {layers} layers, and {} {ids}", image.config)));
@@ -525,7 +460,8 @@ fn docker_image(archive: &Archive, image: DockerImage, limits: &Limits) -> Resul
         image.repo_tags.unwrap_or_default().iter().map(|name| normalised_name(name)).collect::<Result<_, _>>()?;
     let layers = image.layers.into_iter().zip(diff_ids);
     let layers = layers.map(|(name, diff)| PlannedLayer { name, blob: None, diff: Some(diff) }).collect();
-    Ok(PlannedImage { names, id: Some(id), manifests: Vec::new(), config, foreign_architecture, layers })
+    let config_file = image.config;
+    Ok(PlannedImage { names, id: Some(id), config, config_file, architecture, layers, ..PlannedImage::default() })
 }
 
 #[cfg(test)]

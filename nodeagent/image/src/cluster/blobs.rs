@@ -1,0 +1,223 @@
+//! The blobs of the cluster's images on this node, as files in `<data-dir>/images/blobs`.
+//!
+//! A file gets its name, the digest, only after its content is checked and flushed. Each later read of a whole blob
+//! checks it again, and deletes a blob that the disk has changed.
+
+use std::collections::HashSet;
+use std::fs::{DirBuilder, File};
+use std::io::{self, BufReader, Read, Write};
+use std::os::unix::fs::{DirBuilderExt as _, MetadataExt as _};
+use std::path::{Path, PathBuf};
+use std::sync::Mutex;
+use std::sync::atomic::{AtomicU64, Ordering};
+
+use minipod_cluster_images::{BLOB_FRAME_BYTES, ImageBlob};
+use minipod_component_base::clock::boot_ms;
+use minipod_component_base::lock;
+use minipod_fs::replace::sync_parent;
+use tokio::sync::Notify;
+
+use super::retention::BlobRetention;
+use crate::error::{io_error, too_big};
+use crate::unpack::Hashing;
+use crate::{Digest, ImageError, archive};
+
+/// The prefix of files that are not complete.
+const PART_PREFIX: &str = ".part-";
+
+/// The blobs on this node. All methods block.
+#[derive(Debug)]
+pub struct BlobStore {
+    /// Made with the first blob.
+    dir: PathBuf,
+    durable: bool,
+    max_bytes: u64,
+    next_part: AtomicU64,
+    /// Locked while a file gets or loses its name, and while a blob is found and held. Has the blobs that the disk has
+    /// failed to read. They count as missing, but stay, because the disk may recover and this may be the last copy.
+    unreadable: Mutex<HashSet<String>>,
+    /// Never locked during work on the disk, because the session waits for it.
+    pub(super) retention: Mutex<BlobRetention>,
+    /// Signals that blobs have come or were lost, or that the table has changed.
+    pub(super) changed: Notify,
+}
+
+/// The digest in a message of the API server.
+pub(super) fn parse_digest(text: &str) -> Result<Digest, ImageError> {
+    Digest::try_from(text.to_owned()).map_err(ImageError::Malformed)
+}
+
+/// Copies `content` into a new file, and describes the copy.
+pub(super) fn write_file(content: impl Read, path: &Path) -> Result<(File, ImageBlob), ImageError> {
+    let file = File::create(path).map_err(io_error("create", path))?;
+    let mut hashing = Hashing::new(&file);
+    let mut content = BufReader::with_capacity(BLOB_FRAME_BYTES, content);
+    io::copy(&mut content, &mut hashing).map_err(io_error("write", path))?;
+    let (digest, bytes) = hashing.finish();
+    Ok((file, ImageBlob { digest: digest.to_string(), bytes }))
+}
+
+pub(super) fn check_content(expected: &ImageBlob, actual: &ImageBlob) -> Result<(), ImageError> {
+    if expected == actual {
+        return Ok(());
+    }
+    Err(archive::mismatch("blob", &parse_digest(&expected.digest)?, &parse_digest(&actual.digest)?))
+}
+
+impl BlobStore {
+    /// Removes the incomplete files of an earlier run.
+    pub(super) fn open(dir: PathBuf, durable: bool, max_bytes: u64) -> Result<Self, ImageError> {
+        let (next_part, unreadable, retention, changed) = Default::default();
+        let store = Self { dir, durable, max_bytes, next_part, unreadable, retention, changed };
+        for part in store.file_names()?.iter().filter(|name| name.starts_with(PART_PREFIX)) {
+            minipod_fs::remove::file(&store.dir.join(part))?;
+        }
+        Ok(store)
+    }
+
+    fn file_names(&self) -> Result<Vec<String>, ImageError> {
+        let entries = match std::fs::read_dir(&self.dir) {
+            Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(Vec::new()),
+            entries => entries.map_err(io_error("list", &self.dir))?,
+        };
+        let names = entries.map(|entry| Ok(entry?.file_name().to_string_lossy().into_owned()));
+        names.collect::<io::Result<_>>().map_err(io_error("list", &self.dir))
+    }
+
+    pub(super) fn path(&self, digest: &str) -> Result<PathBuf, ImageError> {
+        Ok(self.dir.join(parse_digest(digest)?.hex()))
+    }
+
+    /// Whether the node has a file of this digest and size.
+    pub(super) fn has(&self, blob: &ImageBlob) -> bool {
+        self.has_file(blob) && !lock(&self.unreadable).contains(&blob.digest)
+    }
+
+    fn has_file(&self, blob: &ImageBlob) -> bool {
+        self.path(&blob.digest).is_ok_and(|path| path.metadata().is_ok_and(|file| file.len() == blob.bytes))
+    }
+
+    /// The blobs that the node lacks. The others stay for an hour, in which the API server can make the node their
+    /// keeper.
+    #[must_use]
+    pub fn missing(&self, blobs: &[ImageBlob]) -> Vec<ImageBlob> {
+        let unreadable = lock(&self.unreadable);
+        let (found, missing): (Vec<_>, Vec<_>) =
+            blobs.iter().cloned().partition(|blob| self.has_file(blob) && !unreadable.contains(&blob.digest));
+        let mut retention = lock(&self.retention);
+        for blob in found {
+            retention.hold(&blob.digest, boot_ms());
+        }
+        missing
+    }
+
+    /// Stores the blobs that follow each other in `content`. They stay as after [`Self::missing`].
+    ///
+    /// # Errors
+    /// At the first blob that does not match its digest or cannot be written. The blobs before it stay.
+    pub fn receive(&self, blobs: &[ImageBlob], mut content: impl Read) -> Result<(), ImageError> {
+        if let Some(blob) = blobs.iter().find(|blob| blob.bytes > self.max_bytes) {
+            return Err(too_big(self.max_bytes, "bytes", "the archive, in its file ".to_owned() + &blob.digest));
+        }
+        let began_ms = boot_ms();
+        lock(&self.retention).begin_upload();
+        let stored =
+            blobs.iter().try_for_each(|blob| self.add(content.by_ref().take(blob.bytes), Some(blob)).map(drop));
+        lock(&self.retention).end_upload(boot_ms() - began_ms);
+        self.changed.notify_one();
+        stored
+    }
+
+    /// Stores one blob, and holds it.
+    pub(super) fn add(&self, content: impl Read, expected: Option<&ImageBlob>) -> Result<ImageBlob, ImageError> {
+        if !self.dir.is_dir() {
+            DirBuilder::new().recursive(true).mode(0o700).create(&self.dir).map_err(io_error("create", &self.dir))?;
+            self.flush_name(&self.dir)?;
+        }
+        let part = self.dir.join(format!("{PART_PREFIX}{}", self.next_part.fetch_add(1, Ordering::Relaxed)));
+        let added = write_file(content, &part).and_then(|(file, blob)| {
+            expected.map_or(Ok(()), |expected| check_content(expected, &blob))?;
+            self.give_name(&file, &part, &blob.digest)?;
+            Ok(blob)
+        });
+        // If this fails too, the next start removes the file.
+        added.inspect_err(|_| drop(std::fs::remove_file(&part)))
+    }
+
+    fn give_name(&self, file: &File, part: &Path, digest: &str) -> Result<(), ImageError> {
+        if self.durable {
+            file.sync_all().map_err(io_error("flush", part))?;
+        }
+        let path = self.path(digest)?;
+        // The name is flushed under the lock, so that `missing` finds no blob that a power cut could take away.
+        let mut unreadable = lock(&self.unreadable);
+        lock(&self.retention).hold(digest, boot_ms());
+        std::fs::rename(part, &path).map_err(io_error("move in", &path))?;
+        unreadable.remove(digest);
+        self.flush_name(&path)
+    }
+
+    fn flush_name(&self, path: &Path) -> Result<(), ImageError> {
+        if self.durable { sync_parent(path).map_err(io_error("flush", path)) } else { Ok(()) }
+    }
+
+    /// Writes blobs to `out`, one after the other.
+    ///
+    /// # Errors
+    /// [`ImageError::BlobAbsent`] before any byte, and [`ImageError::BlobDamaged`] after the bytes of such a blob.
+    pub fn send(&self, blobs: &[ImageBlob], out: &mut dyn Write) -> Result<(), ImageError> {
+        if let Some(blob) = blobs.iter().find(|blob| !self.has(blob)) {
+            return Err(ImageError::BlobAbsent(blob.digest.clone()));
+        }
+        blobs.iter().try_for_each(|blob| self.send_one(&blob.digest, out))
+    }
+
+    /// Reads a blob and compares it with its digest. The errors are those of [`Self::send`].
+    pub(super) fn verify(&self, blob: &ImageBlob) -> Result<(), ImageError> {
+        self.send(std::slice::from_ref(blob), &mut io::sink())
+    }
+
+    fn send_one(&self, digest: &str, out: &mut dyn Write) -> Result<(), ImageError> {
+        let path = self.path(digest)?;
+        let file = File::open(&path).map_err(io_error("open", &path))?;
+        let (mut hashing, mut buffer) = (Hashing::new(&file), vec![0; BLOB_FRAME_BYTES]);
+        loop {
+            match hashing.read(&mut buffer) {
+                Ok(0) => break,
+                Ok(count) => out.write_all(&buffer[..count]).map_err(io_error("send", &path))?,
+                Err(error) => {
+                    lock(&self.unreadable).insert(digest.to_owned());
+                    return Err(self.report_damage(digest, &error.to_string()));
+                }
+            }
+        }
+        let (actual, _) = hashing.finish();
+        if actual.as_str() == digest {
+            return Ok(());
+        }
+        let _names_guard = lock(&self.unreadable);
+        // A repair may have replaced the file meanwhile.
+        if path.metadata().is_ok_and(|named| file.metadata().is_ok_and(|read| read.ino() == named.ino())) {
+            minipod_fs::remove::file(&path)?;
+        }
+        Err(self.report_damage(digest, "its content has changed"))
+    }
+
+    fn report_damage(&self, digest: &str, why: &str) -> ImageError {
+        tracing::error!(digest, why, "a blob of an image is damaged: check this node's disk");
+        self.changed.notify_one();
+        ImageError::BlobDamaged { digest: digest.to_owned(), why: why.to_owned() }
+    }
+
+    /// Removes the blobs whose time is over. Returns whether any blob stays.
+    pub(super) fn remove_expired(&self, now_ms: u64) -> Result<bool, ImageError> {
+        let _names_guard = lock(&self.unreadable);
+        let digests = self.file_names()?.into_iter().map(|name| format!("sha256:{name}"));
+        let present: HashSet<String> = digests.filter(|digest| Digest::parse(digest).is_some()).collect();
+        let expired = lock(&self.retention).expired(&present, now_ms);
+        for digest in &expired {
+            minipod_fs::remove::file(&self.path(digest)?)?;
+        }
+        Ok(expired.len() < present.len())
+    }
+}

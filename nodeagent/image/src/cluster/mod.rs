@@ -1,0 +1,150 @@
+//! This node's part in the images that belong to the cluster. docs/design/images.md has the whole design.
+//!
+//! The session brings a *table* of these images. Each name has *versions*, and each version has *keepers*: the nodes
+//! that hold its blobs. This file keeps the table, and decides which version a pod gets.
+
+mod blobs;
+mod describe;
+mod fetch;
+mod retention;
+#[cfg(test)]
+mod tests;
+mod upkeep;
+
+use std::collections::HashMap;
+use std::path::PathBuf;
+use std::sync::{Arc, Mutex};
+
+use minipod_cluster_images::{ImageTable, ImageVersion, is_digest};
+use minipod_component_base::clock::boot_ms;
+use minipod_component_base::lock;
+use minipod_proto::v1::ClusterImageChanges;
+
+pub use self::blobs::BlobStore;
+pub use self::fetch::BlobSource;
+pub use self::upkeep::UpkeepFindings;
+use crate::record::architecture;
+use crate::{Digest, ImageError, ImageRecord, ImageStore};
+
+/// The table, the blobs that this node keeps, and the way of a version into the image store.
+#[derive(Debug)]
+pub struct ClusterImageStore {
+    /// The blobs on this node.
+    pub blobs: BlobStore,
+    node: String,
+    store: Arc<ImageStore>,
+    /// The table for a start of the agent without an API server.
+    table_file: PathBuf,
+    table: Mutex<Arc<ImageTable>>,
+    /// A table whose last message has not come yet, and whether it is a whole one.
+    arriving: Mutex<Option<(ImageTable, bool)>>,
+    /// By the ids of the images and layers that are being fetched.
+    fetch_locks: Mutex<HashMap<String, fetch::WeakFetchLock>>,
+    upkeep: Mutex<upkeep::UpkeepState>,
+}
+
+/// A version of one of the cluster's images.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct NamedVersion {
+    /// The image's normalised name.
+    pub image: String,
+    /// The version.
+    pub version: ImageVersion,
+}
+
+impl ClusterImageStore {
+    /// Reads the table that an earlier run has saved. Creates no file.
+    ///
+    /// # Errors
+    /// When the directory of the blobs cannot be used.
+    pub fn open(store: Arc<ImageStore>, node: String) -> Result<Arc<Self>, ImageError> {
+        let dir = store.records_dir();
+        let blobs = BlobStore::open(dir.join("blobs"), store.is_durable(), store.limits().archive_bytes)?;
+        let table_file = dir.join("cluster-table");
+        // The next session replaces a table that cannot be read.
+        let saved = std::fs::read(&table_file).ok().and_then(|json| serde_json::from_slice(&json).ok());
+        let table = Arc::new(saved.unwrap_or_default());
+        let upkeep = Mutex::new(upkeep::UpkeepState::new(Arc::clone(&table), boot_ms()));
+        let (arriving, fetch_locks) = Default::default();
+        Ok(Arc::new(Self { blobs, node, store, table_file, table: Mutex::new(table), arriving, fetch_locks, upkeep }))
+    }
+
+    /// The present table.
+    #[must_use]
+    pub fn table(&self) -> Arc<ImageTable> {
+        lock(&self.table).clone()
+    }
+
+    /// Takes a message of the session, and returns whether the table has changed. Does not touch the disk:
+    /// [`Self::tidy`] does the rest.
+    pub fn take(&self, changes: &ClusterImageChanges) -> bool {
+        let (mut arriving, old) = (lock(&self.arriving), self.table());
+        let (mut new, mut is_complete) = arriving.take().unwrap_or_else(|| (ImageTable::clone(&old), false));
+        new.apply(changes);
+        is_complete |= changes.is_complete;
+        if changes.has_more {
+            *arriving = Some((new, is_complete));
+            return false;
+        }
+        lock(&self.blobs.retention).follow(&self.node, [&old, &new], is_complete, boot_ms());
+        let has_changed = new != *old;
+        *lock(&self.table) = Arc::new(new);
+        self.blobs.changed.notify_one();
+        has_changed
+    }
+
+    /// The table stays valid for pods, but no blob goes until the next session has brought its own.
+    pub fn end_session(&self) {
+        *lock(&self.arriving) = None;
+        lock(&self.blobs.retention).end_session();
+    }
+
+    /// The version that a pod's reference stands for. `None` if the cluster has none, or if an image of this node has
+    /// the better right to the name.
+    #[must_use]
+    pub fn find(&self, reference: &str) -> Option<NamedVersion> {
+        let table = self.table();
+        let (row, version) = table.find(reference, architecture())?;
+        let counts = has_digest(reference) || self.store.yields_name(&row.image, version);
+        counts.then(|| NamedVersion { image: row.image.clone(), version: version.clone() })
+    }
+
+    /// As [`Self::find`], for a pod with this imagePullPolicy. With `Always`, the registry says what a tag stands for.
+    #[must_use]
+    pub fn find_for(&self, reference: &str, policy: &str) -> Option<NamedVersion> {
+        self.find(reference).filter(|_| policy != "Always" || has_digest(reference))
+    }
+
+    /// The version, if it is unpacked. From now on it counts as used. The same image does not count if it came with a
+    /// pod's credentials: then the cluster has to bring its layers.
+    #[must_use]
+    pub fn get_for_use(&self, wanted: &NamedVersion) -> Option<Arc<ImageRecord>> {
+        self.store.get_for_use(&wanted.version.id).filter(|record| record.is_for_all_pods())
+    }
+
+    /// The id of the image that a pod with this reference gets, unless it asks a registry.
+    #[must_use]
+    pub fn id_of(&self, reference: &str) -> Option<Digest> {
+        match self.find(reference) {
+            Some(found) => Digest::parse(&found.version.id),
+            None => self.store.get(reference).map(|record| record.id),
+        }
+    }
+
+    /// Whether the node could fetch this image again, under each of its names.
+    #[must_use]
+    pub fn can_give_back(&self, image: &ImageRecord) -> bool {
+        let is_same = |version: &ImageVersion| version.id == image.id.as_str();
+        let table = self.table();
+        let mut versions = table.rows.values().flat_map(|row| &row.versions);
+        let comes_back = |name: &String| {
+            image.pulled_as(name).is_some()
+                || table.find(name, architecture()).is_some_and(|(_, current)| is_same(current))
+        };
+        versions.any(|version| is_same(version) && !version.nodes.is_empty()) && image.names.iter().all(comes_back)
+    }
+}
+
+fn has_digest(reference: &str) -> bool {
+    reference.contains('@') || is_digest(reference)
+}

@@ -1,0 +1,158 @@
+//! Decides when a node removes a blob. No I/O; all times are on the boot clock, and none is stored.
+//!
+//! Only a *change* of the table removes a blob at once. A whole table that lacks a blob may come from a restored or a
+//! stale store, and the blob may be the last copy, so the operator gets a day to notice.
+
+use std::collections::{HashMap, HashSet};
+
+use minipod_cluster_images::ImageTable;
+
+/// How long a blob waits for the load or the repair that has brought or found it.
+pub(super) const HOLD_MS: u64 = 3_600_000;
+/// How long a blob stays about which the cluster has said nothing.
+pub(super) const UNCLAIMED_MS: u64 = 24 * HOLD_MS;
+const AT_ONCE: u64 = 0;
+
+/// The reasons for which the blobs of a node stay.
+#[derive(Debug, Default)]
+pub(super) struct BlobRetention {
+    /// The digests of the blobs whose keeper this node is. `None` until the present session has brought its table: the
+    /// cluster may have made the node a keeper of anything meanwhile.
+    kept: Option<HashSet<String>>,
+    /// By digest: the time from which a blob may go, unless it is kept.
+    expiry_ms: HashMap<String, u64>,
+    /// The uploads that run. An upload may take longer than a hold, so the time of all holds stands still meanwhile.
+    uploads: usize,
+}
+
+impl BlobRetention {
+    pub(super) fn hold(&mut self, digest: &str, now_ms: u64) {
+        self.keep_until(digest, now_ms + HOLD_MS);
+    }
+
+    /// Ends the hold of a blob that has served its purpose.
+    pub(super) fn release(&mut self, digest: &str) {
+        self.expiry_ms.insert(digest.to_owned(), AT_ONCE);
+    }
+
+    fn keep_until(&mut self, digest: &str, until_ms: u64) {
+        let expiry_ms = self.expiry_ms.entry(digest.to_owned()).or_default();
+        *expiry_ms = until_ms.max(*expiry_ms);
+    }
+
+    pub(super) fn begin_upload(&mut self) {
+        self.uploads += 1;
+    }
+
+    pub(super) fn end_upload(&mut self, duration_ms: u64) {
+        self.uploads -= 1;
+        for expiry_ms in self.expiry_ms.values_mut().filter(|expiry_ms| **expiry_ms != AT_ONCE) {
+            *expiry_ms += duration_ms;
+        }
+    }
+
+    pub(super) fn has_session(&self) -> bool {
+        self.kept.is_some()
+    }
+
+    pub(super) fn end_session(&mut self) {
+        self.kept = None;
+    }
+
+    /// Follows the table from `old` to `new`. `is_complete`: the API server has sent the whole table, and no change.
+    pub(super) fn follow(&mut self, node: &str, [old, new]: [&ImageTable; 2], is_complete: bool, now_ms: u64) {
+        for (name, row) in &new.rows {
+            let before = old.rows.get(name).map_or(&[][..], |row| &row.versions);
+            for version in row.versions.iter().filter(|version| version.nodes.iter().any(|own| own == node)) {
+                if !before.iter().any(|old| old.id == version.id && old.nodes.iter().any(|own| own == node)) {
+                    // The cluster has recorded the copy, for which the holds were.
+                    for blob in version.blobs() {
+                        self.expiry_ms.remove(&blob.digest);
+                    }
+                }
+            }
+        }
+        let kept: HashSet<String> = new.kept_by(node).into_iter().map(|blob| blob.digest).collect();
+        for blob in old.kept_by(node).iter().filter(|blob| !kept.contains(&blob.digest)) {
+            self.keep_until(&blob.digest, if is_complete { now_ms + UNCLAIMED_MS } else { AT_ONCE });
+        }
+        self.kept = Some(kept);
+    }
+
+    /// The digests in `present`, the blobs on the disk, that the node removes now.
+    pub(super) fn expired(&mut self, present: &HashSet<String>, now_ms: u64) -> Vec<String> {
+        let Some(kept) = &self.kept else { return Vec::new() };
+        self.expiry_ms.retain(|digest, _| present.contains(digest));
+        let mut expired = Vec::new();
+        for digest in present.difference(kept) {
+            let expiry_ms = *self.expiry_ms.entry(digest.clone()).or_insert(now_ms + UNCLAIMED_MS);
+            if expiry_ms == AT_ONCE || (expiry_ms <= now_ms && self.uploads == 0) {
+                expired.push(digest.clone());
+            }
+        }
+        expired
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use minipod_cluster_images::{ImageBlob, ImageRow, ImageVersion};
+
+    use super::*;
+
+    /// Plays steps on a node that has the blob `b`, and returns the minute at which the blob goes, within a week.
+    fn minute_of_removal(steps: &str) -> Option<u64> {
+        let version = |id: &str| ImageVersion {
+            id: id.into(),
+            config: Some(ImageBlob { digest: "b".into(), bytes: 1 }),
+            nodes: vec!["n".into()],
+            ..ImageVersion::default()
+        };
+        let (mut retention, mut table) = (BlobRetention::default(), ImageTable::default());
+        let (present, mut steps) = (HashSet::from(["b".to_owned()]), steps.split(", "));
+        (0..7 * 24 * 60).find(|minute| {
+            let now_ms = minute * 60_000;
+            let mut words = steps.next().unwrap_or("wait").split(' ');
+            match words.next().expect("a verb") {
+                "hold" => retention.hold("b", now_ms),
+                "upload" => retention.begin_upload(),
+                "uploaded" => retention.end_upload(120 * 60_000),
+                "disconnect" => retention.end_session(),
+                "wait" => {}
+                verb => {
+                    let row = ImageRow { image: "i".into(), versions: words.map(version).collect() };
+                    let new = ImageTable { rows: [("i".to_owned(), row)].into() };
+                    retention.follow("n", [&table, &new], verb == "whole", now_ms);
+                    table = new;
+                }
+            }
+            !retention.expired(&present, now_ms).is_empty()
+        })
+    }
+
+    #[test]
+    fn only_the_clusters_word_removes_a_blob_at_once() {
+        // Each step takes a minute. `whole` and `change` bring a table in which the node keeps the listed versions.
+        for (steps, minute) in [
+            ("wait", None),
+            ("whole v1", None),
+            ("whole", Some(24 * 60)),
+            ("whole v1, whole", Some(1 + 24 * 60)),
+            ("whole v1, whole, change", Some(1 + 24 * 60)),
+            ("whole v1, whole, whole v1", None),
+            ("whole v1, whole, whole v1, change", Some(3)),
+            ("whole v1, change", Some(1)),
+            ("whole v1 v2, change v2", None),
+            ("hold, whole", Some(60)),
+            ("hold, whole, disconnect", None),
+            ("hold, whole, change v1, change", Some(3)),
+            ("whole v1, hold, change v1, change", Some(61)),
+            ("whole v1, hold, change v1 v2, change", Some(3)),
+            ("hold, whole, upload", None),
+            ("hold, whole, upload, uploaded", Some(180)),
+            ("whole v1, upload, change", Some(2)),
+        ] {
+            assert_eq!(minute_of_removal(steps), minute, "{steps}");
+        }
+    }
+}

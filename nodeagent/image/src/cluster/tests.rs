@@ -1,0 +1,386 @@
+//! Loads archives into a keeper, and fetches their images to other nodes. The tests play the API server.
+
+use std::fs;
+use std::io::Read as _;
+use std::path::PathBuf;
+use std::sync::{Arc, Mutex};
+
+use bytes::Bytes;
+use futures_util::StreamExt as _;
+use futures_util::stream::{self, BoxStream};
+use minipod_cluster_images::{ArchiveFile, DescribedImage, ImageBlob, ImageRow, ImageVersion};
+use minipod_component_base::clock::boot_ms;
+use minipod_component_base::lock;
+use minipod_proto::v1::ClusterImageChanges;
+use serde_json::json;
+
+use super::retention::{HOLD_MS, UNCLAIMED_MS};
+use super::upkeep::FIRST_SCRUB_MS;
+use super::{BlobSource, ClusterImageStore, NamedVersion};
+use crate::access::PodCredentials;
+use crate::pull::{Credentials, Progress};
+use crate::record::architecture;
+use crate::tests::{FILE, SYMLINK, gzip, keep, names, oci, sha, store, tarball};
+use crate::{Digest, ImageError, ImageRecord, LoadOptions, Reference, platform_tests};
+
+const NAME: &str = "minipod.local/x:1";
+
+/// A node whose name is `keeper` in each table that makes it one.
+struct TestNode {
+    dir: tempfile::TempDir,
+    cluster: Arc<ClusterImageStore>,
+    /// The blobs that other nodes have asked for.
+    reads: Mutex<Vec<Digest>>,
+    /// So many of the next reads have a changed byte.
+    bad_reads: Mutex<usize>,
+}
+
+impl BlobSource for TestNode {
+    fn read(&self, digest: &Digest) -> BoxStream<'_, Result<Bytes, String>> {
+        lock(&self.reads).push(digest.clone());
+        let mut content = fs::read(self.blob_file(digest.as_str())).map_err(|_| "no keeper answers".to_owned());
+        if let (Ok(bytes), left @ 1..) = (&mut content, &mut *lock(&self.bad_reads)) {
+            (bytes[0], *left) = (!bytes[0], *left - 1);
+        }
+        stream::iter([content.map(Bytes::from)]).boxed()
+    }
+}
+
+impl TestNode {
+    fn new() -> Self {
+        let dir = tempfile::tempdir().expect("tempdir");
+        let cluster = ClusterImageStore::open(store(dir.path()), "keeper".into()).expect("open");
+        Self { dir, cluster, reads: Mutex::default(), bad_reads: Mutex::default() }
+    }
+
+    fn blob_file(&self, digest: &str) -> PathBuf {
+        self.cluster.blobs.path(digest).expect("a digest")
+    }
+
+    /// Sends the files that the node lacks, as `minictl image load` does.
+    async fn describe(&self, files: &[(String, Vec<u8>)], name: &str) -> Result<Vec<DescribedImage>, ImageError> {
+        let mut listing = Vec::new();
+        for (path, content) in files {
+            let blob = blob_of(content);
+            self.cluster.blobs.receive(&self.cluster.blobs.missing(std::slice::from_ref(&blob)), content.as_slice())?;
+            listing.push(ArchiveFile { path: path.clone(), blob });
+        }
+        let options = LoadOptions { name: Some(name.into()), entrypoint: vec!["/run".into()], ..Default::default() };
+        self.cluster.describe(listing, options).await
+    }
+
+    /// Returns the version of a load with this number, which this node keeps.
+    async fn keep_layers(&self, layers: &[Vec<u8>], load: u64) -> ImageVersion {
+        let version = self.describe(&files_of(&oci(layers, keep)), "").await.expect("describe").remove(0).version;
+        ImageVersion { load, current: true, nodes: vec!["keeper".into()], ..version }
+    }
+
+    fn take_table(&self, versions: &[&ImageVersion], is_complete: bool) {
+        let row = ImageRow { image: NAME.into(), versions: versions.iter().map(|&version| version.clone()).collect() };
+        let rows = (!versions.is_empty()).then(|| ("x".to_owned(), row.encode())).into_iter().collect();
+        self.cluster.take(&ClusterImageChanges { rows, removed_rows: vec!["x".into()], is_complete, has_more: false });
+        self.cluster.tidy(boot_ms());
+    }
+
+    async fn fetch(&self, reference: &str, keeper: &TestNode) -> Result<Arc<ImageRecord>, ImageError> {
+        let wanted = self.cluster.find(reference).expect("an image of the cluster");
+        self.cluster.fetch(&wanted, keeper, &Progress::default()).await
+    }
+
+    fn load_locally(&self, archive: &[u8], options: LoadOptions) -> Result<ImageRecord, ImageError> {
+        let file = self.dir.path().join("archive.tar");
+        fs::write(&file, archive).expect("write");
+        let options = LoadOptions { cluster_images: self.cluster.table(), ..options };
+        Ok(self.cluster.store.load(&file, &options)?.remove(0))
+    }
+
+    fn id_of(&self, reference: &str) -> Option<String> {
+        self.cluster.id_of(reference).map(|id| id.to_string())
+    }
+
+    fn take_reads(&self) -> Vec<Digest> {
+        std::mem::take(&mut lock(&self.reads))
+    }
+}
+
+fn blob_of(content: &[u8]) -> ImageBlob {
+    ImageBlob { digest: sha(content).to_string(), bytes: content.len() as u64 }
+}
+
+fn layer(content: &str) -> Vec<u8> {
+    gzip(&tarball(&[(FILE, content, content)]))
+}
+
+fn files_of(archive: &[u8]) -> Vec<(String, Vec<u8>)> {
+    let mut files = Vec::new();
+    for entry in tar::Archive::new(archive).entries().expect("a tar") {
+        let (mut entry, mut content) = (entry.expect("an entry"), Vec::new());
+        entry.read_to_end(&mut content).expect("read");
+        files.push((entry.path().expect("a path").to_string_lossy().trim_start_matches("./").to_owned(), content));
+    }
+    files
+}
+
+fn whole(archive: &[u8]) -> Vec<(String, Vec<u8>)> {
+    vec![(String::new(), archive.to_vec())]
+}
+
+fn older(version: &ImageVersion) -> ImageVersion {
+    ImageVersion { current: false, ..version.clone() }
+}
+
+#[tokio::test]
+async fn each_kind_of_archive_gives_the_image_of_a_load_on_one_node() {
+    let plain = tarball(&[(FILE, "a", "a")]);
+    let config = json!({"config": {"Cmd": ["c"]}, "rootfs": {"diff_ids": [sha(&plain)]}}).to_string();
+    let manifest = r#"[{"Config":"c.json","Layers":["l/layer.tar"]}]"#;
+    let plain_text = std::str::from_utf8(&plain).expect("ASCII");
+    let docker =
+        tarball(&[(FILE, "c.json", &config), (FILE, "l/layer.tar", plain_text), (FILE, "manifest.json", manifest)]);
+    let layout = oci(&[layer("a"), layer("b"), layer("a")], keep);
+    for (archive, files) in [
+        (&layout, files_of(&layout)),
+        (&layout, whole(&gzip(&layout))),
+        (&docker, files_of(&docker)),
+        (&docker, whole(&docker)),
+        (&plain, whole(&plain)),
+        (&plain, whole(&gzip(&plain))),
+    ] {
+        let (keeper, node, single) = (TestNode::new(), TestNode::new(), TestNode::new());
+        let described = keeper.describe(&files, NAME).await.expect("describe");
+        let [DescribedImage { names: given, version }] = described.as_slice() else { panic!("{described:?}") };
+        assert_eq!((given.as_slice(), keeper.cluster.store.list().len()), (&[NAME.to_owned()][..], 0));
+        let version = ImageVersion { current: true, nodes: vec!["keeper".into()], ..version.clone() };
+        keeper.take_table(&[&version], true);
+        keeper.cluster.tidy(boot_ms() + 2 * HOLD_MS);
+        assert_eq!(names(&keeper.dir.path().join("images/blobs")).len(), version.blobs().len());
+
+        node.take_table(&[&version], true);
+        let fetched = node.fetch(NAME, &keeper).await.expect("fetch");
+        let options = LoadOptions { name: Some(NAME.into()), entrypoint: vec!["/run".into()], ..Default::default() };
+        let loaded = single.load_locally(archive, options).expect("load");
+        let essence =
+            |image: &ImageRecord| (image.id.clone(), image.names.clone(), image.config.clone(), image.layers.clone());
+        assert_eq!(essence(&fetched), essence(&loaded));
+        assert!(!node.dir.path().join("images/blobs").exists());
+        assert!(names(&node.dir.path().join("layers")).iter().all(|name| !name.starts_with('.')), "the blobs are gone");
+    }
+}
+
+#[tokio::test]
+async fn a_bad_archive_fails_as_on_one_node() {
+    let good = layer("a");
+    let other_content = |name: &str, bytes: &mut Vec<u8>| {
+        if name.ends_with(sha(&good).hex()) {
+            *bytes = layer("b");
+        }
+    };
+    let rootfs = tarball(&[(FILE, "a", "a")]);
+    for (archive, name) in [
+        (oci(std::slice::from_ref(&good), other_content), ""),
+        (oci(&[tarball(&[(FILE, "../out", "x")])], keep), ""),
+        (oci(std::slice::from_ref(&good), keep), "Bad Name"),
+        (rootfs.clone(), ""),
+        (rootfs[..1024].to_vec(), NAME),
+    ] {
+        let error = TestNode::new().describe(&whole(&archive), name).await.expect_err("refused");
+        let options = LoadOptions { name: Some(name.into()), ..Default::default() };
+        let expected = TestNode::new().load_locally(&archive, options).expect_err("refused");
+        assert_eq!(error.to_string(), expected.to_string());
+    }
+    let mut files = files_of(&oci(std::slice::from_ref(&good), keep));
+    files.retain(|(_, content)| *content != good);
+    assert!(matches!(TestNode::new().describe(&files, "").await, Err(ImageError::FileAbsent(_))));
+}
+
+#[tokio::test]
+async fn a_blob_must_unpack_to_its_layer_even_if_the_keeper_has_that_layer() {
+    let (keeper, real) = (TestNode::new(), tarball(&[(FILE, "a", "a")]));
+    keeper.load_locally(&oci(std::slice::from_ref(&real), keep), LoadOptions::default()).expect("load");
+    let files = [
+        ("c.json", json!({"rootfs": {"diff_ids": [sha(&real)]}}).to_string().into_bytes()),
+        ("l.tar", tarball(&[(SYMLINK, "a", "b")])),
+        ("manifest.json", br#"[{"Config":"c.json","Layers":["l.tar"]}]"#.to_vec()),
+    ];
+    let refused = keeper.describe(&files.map(|(path, content)| (path.to_owned(), content)), NAME).await;
+    assert!(matches!(refused, Err(ImageError::DigestMismatch { .. })), "{refused:?}");
+}
+
+#[tokio::test]
+async fn all_architectures_with_blobs_are_described_and_a_foreign_one_displaces_nothing() {
+    let (keeper, own) = (TestNode::new(), architecture());
+    let mut files = files_of(&platform_tests::archive(&[(own, "v9"), (own, "v1"), ("riscv64", "v1"), ("s390x", "v1")]));
+    files.retain(|(_, content)| !content.starts_with(br#"{"architecture":"s390x""#));
+    let described = keeper.describe(&files, "").await.expect("describe");
+    let versions: Vec<ImageVersion> =
+        described.into_iter().map(|image| ImageVersion { current: true, ..image.version }).collect();
+    assert_eq!(versions.iter().map(|version| &version.architecture).collect::<Vec<_>>(), [own, "riscv64"]);
+    let node = TestNode::new();
+    node.take_table(&[&versions[0], &versions[1]], true);
+    assert_eq!(node.fetch(NAME, &keeper).await.expect("fetch").config.cmd, ["v1"]);
+
+    let node = TestNode::new();
+    let native = node.load_locally(&oci(&[layer("a")], keep), LoadOptions::default()).expect("load");
+    node.take_table(&[&versions[1]], true);
+    let foreign = NamedVersion { image: NAME.into(), version: versions[1].clone() };
+    assert!(matches!(node.cluster.provide(&foreign, &keeper).await, Err(ImageError::WouldNotRun { .. })));
+    assert_eq!(node.cluster.id_of(NAME), Some(native.id));
+}
+
+#[tokio::test]
+async fn many_pods_and_a_second_version_fetch_each_blob_once() {
+    let (keeper, node) = (TestNode::new(), TestNode::new());
+    let first = keeper.keep_layers(&[layer("base"), layer("one")], 1).await;
+    let second = keeper.keep_layers(&[layer("base"), layer("two")], 2).await;
+    node.take_table(&[&older(&first), &second], true);
+    let pinned = format!("minipod.local/x@{}", first.id);
+    let pods = [NAME, &pinned, NAME, &pinned, NAME].map(|reference| node.fetch(reference, &keeper));
+    let images = futures_util::future::try_join_all(pods).await.expect("fetch");
+    assert_eq!((images[0].id.as_str(), images[1].id.as_str()), (second.id.as_str(), first.id.as_str()));
+    assert_eq!(keeper.take_reads().len(), 5, "two configs and three layers");
+    let stored = |reference: &str| node.cluster.store.get(reference).expect("unpacked").id.to_string();
+    assert_eq!((stored(NAME), stored(&pinned)), (second.id.clone(), first.id.clone()));
+    assert!(node.cluster.find_for(NAME, "Always").is_none() && node.cluster.find_for(&pinned, "Always").is_some());
+
+    // The collector may remove an image that comes back.
+    assert!(node.cluster.can_give_back(&images[0]));
+    node.take_table(&[&ImageVersion { nodes: Vec::new(), ..second.clone() }], false);
+    assert!(!node.cluster.can_give_back(&images[0]) && !node.cluster.can_give_back(&images[1]));
+    node.take_table(&[&second], false);
+    let other_name = LoadOptions { name: Some("other".into()), ..Default::default() };
+    let renamed = node.load_locally(&oci(&[layer("base"), layer("two")], keep), other_name).expect("load");
+    assert!(!node.cluster.can_give_back(&renamed));
+}
+
+#[tokio::test]
+async fn a_wrong_blob_is_read_again_and_never_unpacked() {
+    let (keeper, node) = (TestNode::new(), TestNode::new());
+    let version = keeper.keep_layers(&[layer("a")], 1).await;
+    node.take_table(&[&version], true);
+    *lock(&keeper.bad_reads) = 3;
+    let (one, other) = tokio::join!(node.fetch(NAME, &keeper), node.fetch(NAME, &keeper));
+    for error in [one, other].map(|fetched| fetched.expect_err("wrong")) {
+        assert!(error.to_string().contains("but the content is"), "{error}");
+    }
+    assert_eq!((keeper.take_reads().len(), names(&node.dir.path().join("layers")).len()), (3, 0));
+    let absent = TestNode::new();
+    assert_eq!(node.fetch(NAME, &absent).await.expect_err("absent").to_string(), "no keeper answers");
+    assert_eq!(absent.take_reads().len(), 1);
+    *lock(&keeper.bad_reads) = 2;
+    node.fetch(NAME, &keeper).await.expect("the third read");
+}
+
+#[tokio::test]
+async fn the_cluster_has_to_bring_a_private_layer_itself() {
+    let (keeper, node) = (TestNode::new(), TestNode::new());
+    let (credentials, archive) =
+        (Credentials { user: "u".into(), password: "p".into() }, oci(&[layer("secret")], keep));
+    let pull = LoadOptions {
+        pulled: Some(Reference::parse("r.example/private:1").expect("valid")),
+        pod_credentials: Some(PodCredentials { registry: "r.example".into(), credentials }),
+        ..Default::default()
+    };
+    let private = node.load_locally(&archive, pull).expect("pull");
+    let version = keeper.keep_layers(&[layer("secret")], 1).await;
+    assert_eq!(version.id, private.id.as_str());
+    node.take_table(&[&version], true);
+    assert_eq!(node.cluster.get_for_use(&node.cluster.find(NAME).expect("listed")), None);
+    fs::remove_file(keeper.blob_file(&version.layers[0].digest)).expect("remove");
+    node.fetch(NAME, &keeper).await.expect_err("the layer is missing");
+    assert!(!node.cluster.store.get(&version.id).expect("pulled").is_for_all_pods());
+    keeper.keep_layers(&[layer("secret")], 1).await;
+    assert!(node.fetch(NAME, &keeper).await.expect("fetch").is_for_all_pods());
+}
+
+#[tokio::test]
+async fn a_load_into_one_node_wins_until_the_clusters_image_changes() {
+    let (keeper, node) = (TestNode::new(), TestNode::new());
+    let (first, second) = (keeper.keep_layers(&[layer("1")], 1).await, keeper.keep_layers(&[layer("2")], 2).await);
+    let load =
+        |content| node.load_locally(&oci(&[layer(content)], keep), Default::default()).expect("load").id.to_string();
+    let early = load("early");
+    node.take_table(&[], true);
+    assert_eq!(node.id_of(NAME), Some(early));
+    assert!(!node.dir.path().join("images/cluster-table").exists(), "an empty table costs no write");
+    node.take_table(&[&first], false);
+    assert_eq!(node.id_of(NAME), Some(first.id.clone()));
+    let late = load("late");
+    node.take_table(&[&ImageVersion { nodes: Vec::new(), ..first.clone() }], true);
+    assert_eq!(node.id_of(NAME), Some(late));
+    node.take_table(&[&second], false);
+    assert_eq!(node.id_of(NAME), Some(second.id.clone()));
+    load("later");
+    let unchanged = NamedVersion { image: NAME.into(), version: second.clone() };
+    node.cluster.provide(&unchanged, &keeper).await.expect("provide");
+    assert_eq!(node.id_of(NAME), Some(second.id.clone()));
+    // The node had the name by itself, so a store from before the cluster's image does not take it away.
+    node.take_table(&[], true);
+    assert_eq!(node.id_of(NAME), Some(second.id));
+}
+
+#[tokio::test]
+async fn the_table_survives_a_restart_and_names_follow_it() {
+    let (keeper, node) = (TestNode::new(), TestNode::new());
+    let (first, second) = (keeper.keep_layers(&[layer("1")], 1).await, keeper.keep_layers(&[layer("2")], 2).await);
+    node.take_table(&[&first], true);
+    node.fetch(NAME, &keeper).await.expect("fetch");
+    let named = || node.cluster.store.get(NAME).map(|image| image.id.to_string());
+    node.take_table(&[&older(&first), &second], false);
+    assert_eq!(named(), None);
+    let restarted = ClusterImageStore::open(node.cluster.store.clone(), "node".into()).expect("open");
+    assert_eq!(restarted.find(NAME).map(|found| found.version), Some(second));
+    node.take_table(&[&first], false);
+    assert_eq!(named(), Some(first.id.clone()));
+    // Half a table has no effect, also not in the next session.
+    node.cluster.take(&ClusterImageChanges { is_complete: true, has_more: true, ..Default::default() });
+    assert!(node.cluster.find(NAME).is_some());
+    node.cluster.end_session();
+    assert!(!node.cluster.take(&ClusterImageChanges::default()));
+    node.take_table(&[], true);
+    assert_eq!((named(), node.id_of(NAME)), (None, None));
+}
+
+#[tokio::test]
+async fn a_keeper_notices_damage_and_keeps_blobs_until_the_cluster_says_otherwise() {
+    let keeper = TestNode::new();
+    let version = keeper.keep_layers(&[layer("a")], 1).await;
+    let (blobs, cluster) = (version.blobs(), &keeper.cluster);
+    let spoil = || fs::write(keeper.blob_file(&blobs[0].digest), vec![0; blobs[0].bytes as usize]).expect("write");
+    keeper.take_table(&[&version], true);
+    spoil();
+    cluster.scrub(boot_ms());
+    assert!(!cluster.tidy(boot_ms()).lacks_blobs);
+    blobs.iter().for_each(|_| cluster.scrub(boot_ms() + FIRST_SCRUB_MS));
+    assert!(cluster.tidy(boot_ms()).lacks_blobs);
+    assert!(matches!(cluster.blobs.send(&blobs, &mut Vec::new()), Err(ImageError::BlobAbsent(_))));
+    keeper.keep_layers(&[layer("a")], 1).await;
+    spoil();
+    assert!(matches!(cluster.blobs.send(&blobs, &mut Vec::new()), Err(ImageError::BlobDamaged { .. })));
+    assert_eq!(cluster.blobs.missing(&blobs), blobs[..1]);
+
+    keeper.keep_layers(&[layer("a")], 1).await;
+    keeper.take_table(&[], true);
+    assert!(
+        !cluster.tidy(boot_ms() + UNCLAIMED_MS - HOLD_MS).is_idle && blobs.iter().all(|blob| cluster.blobs.has(blob))
+    );
+    keeper.take_table(&[&version], true);
+    keeper.take_table(&[], false);
+    assert!(cluster.tidy(boot_ms()).is_idle);
+}
+
+#[test]
+fn a_broken_upload_leaves_only_its_complete_blobs() {
+    let node = TestNode::new();
+    let (store, blobs) = (&node.cluster.blobs, [blob_of(b"one"), blob_of(b"two")]);
+    for content in ["onet", "oneTWO"] {
+        assert!(matches!(store.receive(&blobs, content.as_bytes()), Err(ImageError::DigestMismatch { .. })));
+        assert_eq!(names(&node.dir.path().join("images/blobs")), [sha(b"one").hex()]);
+    }
+    let (outside, shorter) =
+        (ImageBlob { digest: "../.lock".into(), bytes: 0 }, ImageBlob { bytes: 2, ..blob_of(b"one") });
+    assert_eq!(store.missing(&[outside.clone(), shorter.clone()]), [outside.clone(), shorter]);
+    store.receive(&[outside], &b""[..]).expect_err("no digest");
+    fs::write(node.dir.path().join("images/blobs/.part-7"), "of a crash").expect("write");
+    ClusterImageStore::open(node.cluster.store.clone(), "node".into()).expect("open");
+    assert_eq!(names(&node.dir.path().join("images/blobs")).len(), 1);
+}
