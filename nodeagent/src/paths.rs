@@ -207,8 +207,10 @@ impl Paths {
             self.own_var(),
             self.generated(),
         ]);
-        // The files of the pod network and of the node's login.
-        all.extend(["ipam", "ports", "node.conf", "node.joined", "node.machine"].map(|name| self.data.join(name)));
+        // The images' layers, and the files of the pod network and of the node's login.
+        all.extend(
+            ["layers", "ipam", "ports", "node.conf", "node.joined", "node.machine"].map(|name| self.data.join(name)),
+        );
         all.extend([NodeKey::FILE, VIEW_FILE].map(|name| self.data.join(name)));
         all
     }

@@ -143,6 +143,8 @@ async fn run(mut config: Config, has_servers: bool) -> Result<(), String> {
         () = agent.keep_session() => {}
         // Returns only when the runtime shuts down.
         () = housekeeper.run() => {}
+        // Returns only when the runtime shuts down.
+        () = agent.host.images.keep_cluster_images() => {}
         // Never returns.
         () = agent.keep_spare() => {}
         // Never returns.

@@ -19,13 +19,14 @@ use std::time::Duration;
 use minipod_podshim::program::Program;
 use minipod_proto::conditions::of_other_cluster;
 use minipod_proto::features::{
-    CLAIM_DIRECTORIES, CLAIM_WORK, ENCRYPTION, GATEWAY, GATEWAY_SERVICE, HELPERS, INIT_CONTAINER_RESIZE, INSPECTION,
-    PERSISTENT_VOLUMES, POD_LEVEL_RESIZE,
+    CLAIM_DIRECTORIES, CLAIM_WORK, CLUSTER_IMAGES, ENCRYPTION, GATEWAY, GATEWAY_SERVICE, HELPERS,
+    INIT_CONTAINER_RESIZE, INSPECTION, PERSISTENT_VOLUMES, POD_LEVEL_RESIZE,
 };
 use tokio::sync::watch;
 
 use crate::api::cluster::Membership;
 use crate::api::dialer::Dialer;
+use crate::api::image_blobs::BlobCalls;
 use crate::api::leases::Leases;
 use crate::api::outbox::Outbox;
 use crate::api::routes::KnownRoutes;
@@ -40,6 +41,7 @@ use crate::config::Config;
 use crate::devices::DeviceManager;
 use crate::freezer::Freezer;
 use crate::housekeeping::{Housekeeper, HousekeepingSettings};
+use crate::image::cluster::ClusterImageStore;
 use crate::image::pull::Puller;
 use crate::image::{ImageError, ImageStore, StoreOptions};
 use crate::kubelet_dirs::KubeletDirs;
@@ -180,6 +182,9 @@ impl Agent {
         let tokens = Arc::new(Tokens::new(config.max_token_age_ms));
         let images = Arc::new(Images {
             session: tokens.sessions(),
+            cluster: ClusterImageStore::open(store.clone(), node.name.clone())?,
+            blob_calls: BlobCalls::new(node.name.clone(), dialer.clone()),
+            eviction_thresholds: housekeeping.eviction.thresholds.clone(),
             store,
             puller,
             dir: paths.images(),
@@ -456,7 +461,12 @@ fn pod_settings(config: &Config) -> PodSettings {
 
 fn node_settings(config: &Config, mut features: Vec<String>) -> NodeSettings {
     let always = [CLAIM_DIRECTORIES, PERSISTENT_VOLUMES, CLAIM_WORK, GATEWAY, GATEWAY_SERVICE, HELPERS, INSPECTION];
-    features.extend(always.into_iter().chain([POD_LEVEL_RESIZE, INIT_CONTAINER_RESIZE, ENCRYPTION]).map(str::to_owned));
+    features.extend(
+        always
+            .into_iter()
+            .chain([POD_LEVEL_RESIZE, INIT_CONTAINER_RESIZE, ENCRYPTION, CLUSTER_IMAGES])
+            .map(str::to_owned),
+    );
     NodeSettings {
         labels: config.labels.clone(),
         taints: config.taints.clone(),

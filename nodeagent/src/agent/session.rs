@@ -63,6 +63,8 @@ impl SessionHandler for Agent {
     fn connected(&self, is_connected: bool) {
         if is_connected {
             self.host.node.report_changed_status();
+        } else {
+            self.host.images.end_session();
         }
         self.is_connected.store(is_connected, Ordering::Relaxed);
         self.note_metrics();
@@ -124,6 +126,7 @@ impl SessionHandler for Agent {
             Some(Message::Gateway(changes)) => self.gateway.take(changes),
             Some(Message::MovingAddresses(list)) => self.addresses.take(list),
             Some(Message::WakeDenied(request)) => self.host.sleep.deny(&request),
+            Some(Message::ClusterImages(changes)) => self.host.images.take_table(server, &changes),
             Some(Message::Heartbeat(_)) | None => {}
         }
     }

@@ -89,13 +89,18 @@ pub fn start_failure(waiting_reason: &str, image: &str, why: &str) -> String {
     }
 }
 
-/// The progress of a slow image pull, as an event's text.
+/// Why a pull from a registry may not know its size yet.
+pub const PULL_WAITS: &str = "the registry has not said yet what there is to fetch";
+/// The same for a fetch from the cluster.
+pub const FETCH_WAITS: &str = "the node is fetching its layers for another pod or for a load";
+
+/// The progress of a slow image pull, as an event's text. `wait` explains a pull that does not know its size yet.
 #[must_use]
-pub fn pull_progress(image: &str, fetched: Fetched, seconds: u64) -> String {
+pub fn pull_progress(image: &str, fetched: Fetched, seconds: u64, wait: &str) -> String {
     let Fetched { bytes, of_bytes } = fetched;
     let mebibytes = |bytes: u64| format!("{}.{}", bytes >> 20, ((bytes % (1 << 20)) * 10) >> 20);
     let progress = match (bytes, of_bytes) {
-        (_, 0) => "the registry has not said yet what there is to fetch".to_owned(),
+        (_, 0) => wait.to_owned(),
         (bytes, of_bytes) if bytes < of_bytes => {
             let percent = u128::from(bytes) * 100 / u128::from(of_bytes);
             format!("{} of {} MiB are here ({percent}%)", mebibytes(bytes), mebibytes(of_bytes))
@@ -118,7 +123,7 @@ mod tests {
             (u64::MAX - 1, u64::MAX, "17592186044415.9 of 17592186044415.9 MiB are here (99%)"),
             (12 << 20, 12 << 20, "all 12.0 MiB are here, and are being unpacked"),
         ] {
-            let message = pull_progress("r/a:1", Fetched { bytes, of_bytes }, 5);
+            let message = pull_progress("r/a:1", Fetched { bytes, of_bytes }, 5, PULL_WAITS);
             assert_eq!(message, format!("Pulling image \"r/a:1\" for 5 s: {expected}"));
         }
     }

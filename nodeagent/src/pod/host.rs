@@ -207,6 +207,10 @@ pub(super) mod tests {
         let start_inputs = watch::Sender::new(());
         let images = Images {
             session: watch::channel(None).1,
+            cluster: crate::image::cluster::ClusterImageStore::open(store.clone(), node.name.clone())
+                .expect("no blobs"),
+            blob_calls: crate::api::image_blobs::BlobCalls::new(node.name.clone(), Default::default()),
+            eviction_thresholds: Vec::new(),
             puller: Puller::new(store.clone(), Registries::default()),
             store,
             dir: paths.images(),

@@ -12,10 +12,13 @@ use tokio::sync::watch;
 use tonic::transport::Channel;
 
 use super::state::{PodStates, STATE_PATIENCE};
+use crate::api::image_blobs::BlobCalls;
+use crate::image::cluster::ClusterImageStore;
 use crate::image::gc::Candidate;
 use crate::image::pull::Puller;
 use crate::image::{Digest, ImageError, ImageRecord, ImageStore};
 use crate::node::local::LocalNode;
+use crate::node::pressure::thresholds::Threshold;
 
 /// Pause between two checks whether the state of all pods is known.
 const STATE_CHECK_PAUSE: Duration = Duration::from_millis(20);
@@ -36,7 +39,13 @@ pub struct Images {
     pub store: Arc<ImageStore>,
     /// Pulls images from registries.
     pub puller: Puller,
-    /// The directory of the image store, for error messages.
+    /// The images that belong to the cluster.
+    pub cluster: Arc<ClusterImageStore>,
+    /// Reads the blobs that other nodes keep.
+    pub blob_calls: BlobCalls,
+    /// Kept blobs never go for a full disk, so the node takes none beyond these thresholds.
+    pub eviction_thresholds: Vec<Threshold>,
+    /// The directory of the image store.
     pub dir: PathBuf,
     /// The states of the pods, which list the images in use.
     pub pods: Arc<PodStates>,
@@ -137,11 +146,16 @@ impl Images {
         Ok(Some(removed))
     }
 
+    /// Whether neither a registry nor the cluster may be able to give the image back.
+    pub(super) fn may_be_last_copy(&self, image: &ImageRecord) -> bool {
+        image.may_be_loaded() && !self.cluster.can_give_back(image)
+    }
+
     fn report_removal(&self, image: &ImageRecord, remover: Remover) {
         let name = if image.names.is_empty() { image.id.to_string() } else { image.names.join(", ") };
         let (severity, why) = match remover {
             Remover::User => ("Normal", "at a user's request"),
-            Remover::Collection if image.may_be_loaded() && !image.names.is_empty() => {
+            Remover::Collection if self.may_be_last_copy(image) && !image.names.is_empty() => {
                 ("Warning", "to free disk space; no workload names it, and only minictl image load brings it back")
             }
             Remover::Collection => ("Normal", "to free disk space"),

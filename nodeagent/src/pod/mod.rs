@@ -10,6 +10,7 @@
 //! - [`stages`] records how long the parts of a pod's start take. Pure.
 //! - [`state`] and [`status`]: the pod as other tasks and as the API server see it.
 
+mod cluster_images;
 pub mod container;
 pub mod execute;
 pub mod failpoints;

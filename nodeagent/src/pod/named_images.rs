@@ -26,7 +26,7 @@ pub struct NamedImages {
 
 #[derive(Debug, Default)]
 struct KeptImages {
-    /// The loaded images that a workload names. No registry could give them back.
+    /// The loaded images that a workload names. Neither a registry nor the cluster could give them back.
     loaded: HashSet<Digest>,
     /// See [`needed_references`].
     needed: HashSet<Digest>,
@@ -55,7 +55,7 @@ impl NamedImages {
             return Vec::new();
         }
         let present = images.store.list();
-        let loaded: Vec<ImageRecord> = present.iter().filter(|image| image.may_be_loaded()).cloned().collect();
+        let loaded: Vec<ImageRecord> = present.iter().filter(|image| images.may_be_last_copy(image)).cloned().collect();
         match tokio::runtime::Handle::current().block_on(ask(images, &loaded, &present)) {
             Ok(v1::NamedImages { references, needed }) => {
                 let named = references.into_iter().chain(needed.iter().cloned()).collect();

@@ -38,6 +38,7 @@ pub async fn load(images: &Images, tunnel: &mut Tunnel, start: ImageLoadStart) -
     let options = LoadOptions {
         name: (!start.name.is_empty()).then_some(start.name),
         entrypoint: start.entrypoint,
+        cluster_images: images.cluster.table(),
         ..LoadOptions::default()
     };
     let store = images.store.clone();
@@ -70,12 +71,14 @@ pub async fn load(images: &Images, tunnel: &mut Tunnel, start: ImageLoadStart) -
     tunnel.send(Frame::ImageLoaded(ImageLoadResponse { images: loaded.iter().map(info).collect() })).await
 }
 
-fn load_status(error: &ImageError) -> Status {
+pub(super) fn load_status(error: &ImageError) -> Status {
     let text = chain(error);
     match error {
         ImageError::Io { .. } | ImageError::Locked(_) => Status::internal(text),
         ImageError::TooBig { .. } => Status::resource_exhausted(text),
-        ImageError::NotFound(_) => Status::not_found(text),
+        ImageError::NotFound(_) | ImageError::BlobAbsent(_) => Status::not_found(text),
+        ImageError::BlobDamaged { .. } => Status::data_loss(text),
+        ImageError::NotFetched(_) => Status::unavailable(text),
         ImageError::InUse(_) | ImageError::Needed(_) => Status::failed_precondition(text),
         _ => Status::invalid_argument(text),
     }
@@ -172,7 +175,7 @@ pub async fn pull(images: &Arc<Images>, tunnel: &mut Tunnel, request: ImagePullR
     }
 }
 
-/// Finds or pulls an image for a pod that is about to follow its data to this node.
+/// Finds, fetches or pulls an image for a pod that is about to follow its data to this node.
 pub async fn provide(images: &Images, tunnel: &mut Tunnel, wanted: &WantedImage) -> Result<(), Status> {
     let mut keys = Keyring::default();
     for secret in &wanted.secrets {
@@ -181,6 +184,10 @@ pub async fn provide(images: &Images, tunnel: &mut Tunnel, wanted: &WantedImage)
         keys.append(secrets::read(&data).unwrap_or_default());
     }
     let provided = async {
+        if let Some(version) = images.cluster.find_for(&wanted.reference, &wanted.policy) {
+            let fetched = images.fetch(&version, &Progress::default()).await;
+            return fetched.map(drop).map_err(|error| Status::failed_precondition(chain(&error)));
+        }
         let found = find_image(images, &wanted.reference, &wanted.policy, &keys).await;
         if found.map_err(|error| Status::failed_precondition(chain(&error)))?.is_none() {
             let pulled = images.puller.pull(&wanted.reference, &keys, &Progress::default()).await;
@@ -210,13 +217,19 @@ fn pull_status(error: &PullError) -> Status {
 
 /// Sends images as one tar file.
 pub async fn save(images: &Images, tunnel: &mut Tunnel, request: ImageSaveRequest) -> Result<(), Status> {
-    let (messages, mut pieces) = mpsc::channel(FRAME_QUEUE);
-    let writer = Writer { messages, wrap: Frame::Data, piece_bytes: PIECE_BYTES };
     let store = images.store.clone();
     let wanted = if request.images.is_empty() { vec![request.image] } else { request.images };
-    let save = tokio::task::spawn_blocking(move || {
-        store.save(&wanted, &mut std::io::BufWriter::with_capacity(PIECE_BYTES, writer))
-    });
+    send_written(tunnel, move |out| store.save(&wanted, &mut std::io::BufWriter::with_capacity(PIECE_BYTES, out))).await
+}
+
+/// Runs `write` in another thread, and sends its output as frames.
+pub(super) async fn send_written(
+    tunnel: &mut Tunnel,
+    write: impl FnOnce(Writer<Frame>) -> Result<(), ImageError> + Send + 'static,
+) -> Result<(), Status> {
+    let (messages, mut pieces) = mpsc::channel(FRAME_QUEUE);
+    let writer = Writer { messages, wrap: Frame::Data, piece_bytes: PIECE_BYTES };
+    let writing = tokio::task::spawn_blocking(move || write(writer));
     loop {
         tokio::select! {
             // Cancel safe: the next piece stays in the channel.
@@ -230,10 +243,10 @@ pub async fn save(images: &Images, tunnel: &mut Tunnel, request: ImageSaveReques
             },
         }
     }
-    save.await.map_err(|error| Status::internal(error.to_string()))?.map_err(|error| load_status(&error))
+    writing.await.map_err(|error| Status::internal(error.to_string()))?.map_err(|error| load_status(&error))
 }
 
-fn info(image: &ImageRecord) -> ImageInfo {
+pub(super) fn info(image: &ImageRecord) -> ImageInfo {
     ImageInfo {
         names: image.names.clone(),
         digest: image.id.as_str().to_owned(),

@@ -29,6 +29,8 @@ const MAX_SHORT_REQUESTS: usize = 64;
 /// Measurements, inspections and work on claims. The API server reads their answers itself, so no user can keep them
 /// open.
 const MAX_REPORTS: usize = 256;
+/// Work on the cluster's images, most of it blobs for other nodes. Each holds a thread and up to two megabytes.
+const MAX_IMAGE_WORKS: usize = 128;
 /// A party's pages of metrics. Each holds some megabytes until its user has read it.
 const MAX_PAGES: usize = 32;
 /// A party's finished requests whose last frames wait for a slow user. Each holds up to a megabyte.
@@ -42,6 +44,7 @@ pub(super) enum Kind {
     Program,
     Short,
     Report,
+    ImageWork,
     Page,
     Closing,
 }
@@ -63,6 +66,7 @@ impl Kind {
                 | Request::ClaimWork(_)
                 | Request::ClaimDirectories(_),
             ) => Self::Report,
+            Some(Request::ImageWork(_)) => Self::ImageWork,
             _ => Self::Short,
         }
     }
@@ -75,6 +79,7 @@ impl Kind {
             Self::Program => (MAX_PROGRAMS, "of programs and attached users"),
             Self::Short => (MAX_SHORT_REQUESTS, "of logs, files and images"),
             Self::Report => (MAX_REPORTS, "of measurements, inspections and claims"),
+            Self::ImageWork => (MAX_IMAGE_WORKS, "of the cluster's images"),
             Self::Page => (MAX_PAGES, "of metrics and other pages"),
             Self::Closing => (MAX_CLOSING, "that wait for their readers"),
         }

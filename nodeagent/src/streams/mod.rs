@@ -5,6 +5,7 @@
 mod claim_work;
 mod copy;
 mod exec;
+mod image_work;
 mod images;
 mod inspect;
 mod limits;
@@ -172,6 +173,7 @@ impl Streams {
             Some(Request::Page(request)) => pages::send(tunnel, &self.pages, &request).await,
             Some(Request::Accept(_)) => self.accept_cluster(),
             Some(Request::GatewayQuestion(question)) => pages::ask_gateway(tunnel, paths.clone(), question).await,
+            Some(Request::ImageWork(work)) => image_work::serve(images, tunnel, &work).await,
             None => {
                 Err(Status::unimplemented("this agent does not know the request: is it older than the API server?"))
             }

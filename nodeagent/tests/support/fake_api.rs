@@ -12,14 +12,15 @@ use std::time::{Duration, Instant};
 
 use minipod_proto::conditions::after_report;
 use minipod_proto::v1::agent_message::Message as FromAgent;
+use minipod_proto::v1::image_blobs_server::{ImageBlobs, ImageBlobsServer};
 use minipod_proto::v1::node_images_server::{NodeImages, NodeImagesServer};
 use minipod_proto::v1::nodes_server::{Nodes, NodesServer};
 use minipod_proto::v1::server_message::Message as ToAgent;
 use minipod_proto::v1::tunnel_frame::Frame;
 use minipod_proto::v1::{
-    AgentMessage, EventReport, Heartbeat, LogsRequest, NamedImages, NamedImagesRequest, NodeCondition, NodeStatus,
-    OpenStream, Pod, PodGone, PodList, PodStatus, PodStatusAck, PodStatusReport, RegisterRequest, RegisterResponse,
-    ServerMessage, Time, TunnelFrame, open_stream,
+    AgentMessage, BlobLossAnswer, BlobLossReport, EventReport, Heartbeat, ImageChunk, LogsRequest, NamedImages,
+    NamedImagesRequest, NodeCondition, NodeStatus, OpenStream, Pod, PodGone, PodList, PodStatus, PodStatusAck,
+    PodStatusReport, ReadBlobRequest, RegisterRequest, RegisterResponse, ServerMessage, Time, TunnelFrame, open_stream,
 };
 use tokio::sync::{Notify, mpsc, oneshot};
 use tokio_stream::wrappers::{ReceiverStream, TcpListenerStream};
@@ -34,7 +35,7 @@ const HEARTBEAT_INTERVAL_MS: i64 = 3000;
 #[derive(Default)]
 struct State {
     pods: HashMap<String, Pod>,
-    /// ConfigMaps and Secrets, by name. Each new session gets them before the snapshot of pods.
+    /// ConfigMaps, Secrets and other inputs, by name. Each new session gets them before the snapshot of pods.
     sources: HashMap<String, ToAgent>,
     statuses: HashMap<String, PodStatus>,
     finished: Vec<String>,
@@ -52,6 +53,9 @@ struct State {
     named_images: Vec<String>,
     /// Whether questions about them fail, as in a server of an earlier release.
     hides_images: bool,
+    /// The blobs that other nodes keep, by digest.
+    blobs: HashMap<String, Vec<u8>>,
+    loss_reports: usize,
 }
 
 /// The API server's end of a tunnel.
@@ -96,6 +100,7 @@ impl FakeApi {
         let server = tonic::transport::Server::builder()
             .add_service(NodesServer::new(api.clone()))
             .add_service(NodeImagesServer::new(api.clone()))
+            .add_service(ImageBlobsServer::new(api.clone()))
             .serve_with_incoming(TcpListenerStream::new(listener));
         (api, tokio::spawn(async move { server.await.expect("serve") }))
     }
@@ -111,6 +116,16 @@ impl FakeApi {
         let mut state = self.state.lock().expect("lock");
         state.hides_images = images.is_none();
         state.named_images = images.unwrap_or_default().iter().map(|&image| image.to_owned()).collect();
+    }
+
+    /// Lets another node keep a blob of one of the cluster's images.
+    pub fn put_blob(&self, digest: &str, content: &[u8]) {
+        self.state.lock().expect("lock").blobs.insert(digest.to_owned(), content.to_vec());
+    }
+
+    /// How often the node has reported that it lacks a blob.
+    pub fn loss_reports(&self) -> usize {
+        self.state.lock().expect("lock").loss_reports
     }
 
     pub fn url(&self) -> String {
@@ -378,5 +393,23 @@ impl NodeImages for FakeApi {
         let mut references = request.into_inner().references;
         references.retain(|reference| state.named_images.contains(reference));
         Ok(Response::new(NamedImages { references, needed: Vec::new() }))
+    }
+}
+
+#[tonic::async_trait]
+impl ImageBlobs for FakeApi {
+    type ReadStream = ResponseStream<ImageChunk>;
+
+    async fn read(&self, request: Request<ReadBlobRequest>) -> Result<Response<Self::ReadStream>, Status> {
+        let state = self.state.lock().expect("lock");
+        let blob =
+            state.blobs.get(&request.get_ref().digest).ok_or_else(|| Status::unavailable("no keeper answers"))?;
+        let chunks: Vec<_> = blob.chunks(100_000).map(|data| Ok(ImageChunk { data: data.to_vec().into() })).collect();
+        Ok(Response::new(Box::pin(tokio_stream::iter(chunks))))
+    }
+
+    async fn report_loss(&self, _: Request<BlobLossReport>) -> Result<Response<BlobLossAnswer>, Status> {
+        self.state.lock().expect("lock").loss_reports += 1;
+        Ok(Response::new(BlobLossAnswer {}))
     }
 }

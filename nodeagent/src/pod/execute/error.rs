@@ -5,6 +5,7 @@
 
 use crate::api::tokens::TokenError;
 use crate::devices::nvidia;
+use crate::image::ImageError;
 use crate::image::pull::PullError;
 use crate::net::NetError;
 use crate::pod::container::ConfigError;
@@ -76,6 +77,26 @@ pub enum StepError {
         #[source]
         source: PullError,
     },
+    /// The image belongs to the cluster, but the policy demands the registry's, which could not be pulled.
+    #[error(
+        "image {image:?} is loaded into the cluster, but imagePullPolicy is Always (IfNotPresent takes it unasked)"
+    )]
+    RegistryBeforeCluster {
+        /// The image's reference, as written in the manifest.
+        image: String,
+        /// The reason.
+        #[source]
+        source: PullError,
+    },
+    /// The image belongs to the cluster, and the node could not get it.
+    #[error("fetch the loaded image {image:?} from the cluster")]
+    Fetch {
+        /// The image's reference, as written in the manifest.
+        image: String,
+        /// The reason.
+        #[source]
+        source: ImageError,
+    },
     /// An error of the pod's network.
     #[error("attach network")]
     Network(#[source] NetError),
@@ -109,7 +130,10 @@ impl StepError {
         match self {
             Self::Config(_) => Some("CreateContainerConfigError"),
             Self::ImageAbsent { .. } | Self::ImageOfOthers { .. } => Some("ErrImageNeverPull"),
-            Self::Pull { source, .. } | Self::Unconfirmed { source, .. } => Some(source.waiting_reason()),
+            Self::Pull { source, .. }
+            | Self::Unconfirmed { source, .. }
+            | Self::RegistryBeforeCluster { source, .. } => Some(source.waiting_reason()),
+            Self::Fetch { .. } => Some("ErrImagePull"),
             _ => None,
         }
     }

@@ -67,22 +67,25 @@ async fn obtain_pinned_image(
     helper: &PodHelper,
 ) -> Result<(Arc<ImageRecord>, ImageOrigin, String), StepError> {
     let container = container(job, &helper.run_name)?;
-    let (tag, policy, store) = (&container.image, container.image_pull_policy.as_str(), &job.host.images.store);
+    let (tag, policy, cluster) = (&container.image, container.image_pull_policy.as_str(), &job.host.images.cluster);
     // A webhook may have given this pod another image than the others.
     let pin = helper.pinned_image.clone().filter(|pin| pin.name == *tag);
     let pin = pin.or_else(|| job.record.containers.get(&helper.run_name)?.helper_image());
     // A digest in the spec counts more than the report of another node.
     let pin = pin.filter(|_| !tag.contains("sha256:"));
     let (reference, policy) = match (&pin, Reference::parse(tag)) {
-        (Some(pin), _) if policy != "Always" && store.get(tag).is_some_and(|it| it.id.as_str() == pin.id) => {
+        (Some(pin), _) if policy != "Always" && cluster.id_of(tag).is_some_and(|id| id.as_str() == pin.id) => {
             (tag.clone(), policy)
         }
         (Some(pin), Ok(named)) if !pin.digest.is_empty() => (format!("{}@{}", named.repository, pin.digest), policy),
-        (Some(pin), _) if store.get(&pin.id).is_some() => (pin.id.clone(), "Never"),
+        (Some(pin), _) if cluster.id_of(&pin.id).is_some() => (pin.id.clone(), "Never"),
         _ => (tag.clone(), policy),
     };
     let (image, origin) = obtain_image(job, &reference, policy, &helper.run_name).await?;
-    if let Some(PinnedImage { id, .. }) = pin.filter(|pin| pin.digest.is_empty() && pin.id != image.id.as_str()) {
+    // On another architecture, the cluster gives the version that was loaded together with the pinned one.
+    let is_other =
+        |pin: &PinnedImage| pin.id != image.id.as_str() && cluster.id_of(&pin.id).as_ref() != Some(&image.id);
+    if let Some(PinnedImage { id, .. }) = pin.filter(|pin| pin.digest.is_empty() && is_other(pin)) {
         let (revision, source) = (helper.revision, helper.source.to_lowercase());
         return Err(StepError::Config(format!(
             "image {tag:?} is {} on this node, but revision {revision} has {id}; load that image, or release the new \

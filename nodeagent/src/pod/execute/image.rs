@@ -1,4 +1,5 @@
-//! Provides the image of a container or a volume. The image is already on the node, or the agent pulls it.
+//! Provides the image of a container or a volume. The image is already on the node, or the agent fetches it from the
+//! cluster, or pulls it from a registry.
 
 use std::convert::Infallible;
 use std::sync::Arc;
@@ -7,8 +8,9 @@ use std::time::{Duration, Instant};
 use minipod_proto::references::Reference as Source;
 
 use super::{Job, StepError, StepOutput, container};
-use crate::api::events::pull_progress;
+use crate::api::events::{FETCH_WAITS, PULL_WAITS, pull_progress};
 use crate::clock::boot_ms;
+use crate::image::cluster::NamedVersion;
 use crate::image::pull::Progress;
 use crate::image::{Digest, ImageRecord, Keyring, Reference, secrets};
 use crate::pod::images::Images;
@@ -28,6 +30,11 @@ pub enum ImageOrigin {
         /// Duration of the pull, in milliseconds.
         ms: u64,
     },
+    /// The image belongs to the cluster, and the agent has fetched it.
+    Fetched {
+        /// Duration of the fetch, in milliseconds.
+        ms: u64,
+    },
 }
 
 impl ImageOrigin {
@@ -39,6 +46,9 @@ impl ImageOrigin {
             Self::Present => format!("Container image \"{image}\" already present on machine"),
             Self::Confirmed => format!("Container image \"{image}\" is what the registry has"),
             Self::Pulled { ms } => format!("Successfully pulled image \"{image}\" in {ms} ms: {bytes} bytes"),
+            Self::Fetched { ms } => {
+                format!("Successfully pulled image \"{image}\" from the cluster in {ms} ms: {bytes} bytes")
+            }
         };
         match record.platform_warning() {
             Some(warning) => format!("{message}; {warning}"),
@@ -58,6 +68,8 @@ pub(super) async fn prepare_image(job: &Job, name: &str) -> Result<StepOutput, S
 /// is still up to date, and pulls only if it is not. The agent also asks the registry if the image was pulled with
 /// credentials that this pod does not have, because the registry decides whether the pod may use the image. `name` is
 /// the container that the events refer to, or empty for the image of a volume.
+///
+/// An image of the cluster counts as being on the node, so `Never` and `IfNotPresent` fetch it.
 pub(super) async fn obtain_image(
     job: &Job,
     image: &str,
@@ -65,7 +77,6 @@ pub(super) async fn obtain_image(
     name: &str,
 ) -> Result<(Arc<ImageRecord>, ImageOrigin), StepError> {
     let (images, puller) = (&job.host.images.store, &job.host.images.puller);
-    let pull_error = |source| StepError::Pull { image: image.to_owned(), source };
     let objects = job.host.sources.of_pod(&job.pod);
     let data_of = |name: &str| objects.get(&Source::Secret(name.to_owned())).map(|content| &content.data);
     let (mut keys, mut problems) = secrets::credentials(&job.pod, data_of);
@@ -80,6 +91,9 @@ pub(super) async fn obtain_image(
     for problem in problems {
         job.warn("", "FailedToRetrieveImagePullSecret", problem);
     }
+    if let Some(wanted) = job.host.images.cluster.find_for(image, policy) {
+        return Box::pin(obtain_version(job, image, wanted, name)).await;
+    }
     if let Some(found) = find_image(&job.host.images, image, policy, &keys).await? {
         return Ok(found);
     }
@@ -89,14 +103,37 @@ pub(super) async fn obtain_image(
     let pulled = tokio::select! {
         // Boxed, because every step of every pod would otherwise have room for a pull.
         pulled = Box::pin(puller.pull(image, &keys, &progress)) => pulled,
-        never = report_progress(job, name, image, &progress) => match never {},
+        never = report_progress(job, name, image, &progress, PULL_WAITS) => match never {},
     };
-    let record = pulled.map_err(pull_error)?;
+    let record = pulled.map_err(|source| match job.host.images.cluster.find(image) {
+        Some(_) if policy == "Always" => StepError::RegistryBeforeCluster { image: image.to_owned(), source },
+        _ => StepError::Pull { image: image.to_owned(), source },
+    })?;
     job.host.images.note_loaded();
     // `get_for_use` marks the image as used now. The image may have been on the node before, under another name, and
     // unused for a long time.
     let record = images.get_for_use(record.id.as_str()).unwrap_or_else(|| Arc::new(record));
     Ok((record, ImageOrigin::Pulled { ms: boot_ms() - began_ms }))
+}
+
+async fn obtain_version(
+    job: &Job,
+    image: &str,
+    wanted: NamedVersion,
+    name: &str,
+) -> Result<(Arc<ImageRecord>, ImageOrigin), StepError> {
+    let images = &job.host.images;
+    if let Some(record) = images.cluster.get_for_use(&wanted) {
+        return Ok((record, ImageOrigin::Present));
+    }
+    job.add_event(name, "Pulling", format!("Pulling image \"{image}\" from the cluster"));
+    let (began_ms, progress) = (boot_ms(), Progress::default());
+    let fetched = tokio::select! {
+        fetched = images.fetch(&wanted, &progress) => fetched,
+        never = report_progress(job, name, image, &progress, FETCH_WAITS) => match never {},
+    };
+    let record = fetched.map_err(|source| StepError::Fetch { image: image.to_owned(), source })?;
+    Ok((record, ImageOrigin::Fetched { ms: boot_ms() - began_ms }))
 }
 
 /// Finds an image on the node that a pod with this policy and these credentials may use. `None` calls for a pull.
@@ -141,13 +178,13 @@ pub async fn find_image(
 }
 
 /// Reports the progress of a long pull as events. The time between two events doubles, so that even a very long pull
-/// has few events.
-async fn report_progress(job: &Job, name: &str, image: &str, progress: &Progress) -> Infallible {
+/// has few events. `wait` is the reason for which the size may still be unknown.
+async fn report_progress(job: &Job, name: &str, image: &str, progress: &Progress, wait: &str) -> Infallible {
     let mut pause = FIRST_PROGRESS_DELAY;
     let began = Instant::now();
     loop {
         tokio::time::sleep(pause).await;
-        job.add_event(name, "Pulling", pull_progress(image, progress.now(), began.elapsed().as_secs()));
+        job.add_event(name, "Pulling", pull_progress(image, progress.now(), began.elapsed().as_secs(), wait));
         pause = began.elapsed();
     }
 }

@@ -247,7 +247,7 @@ async fn prepare_volumes(job: Job, owner: &str) -> Result<BTreeMap<String, Strin
         let Some(source) = &volume.image else { continue };
         let obtained = Box::pin(obtain_image(&job, &source.reference, &source.pull_policy, owner));
         let (image, origin) = unless_given_up(&job, obtained).await?;
-        if let ImageOrigin::Pulled { .. } = origin {
+        if let ImageOrigin::Pulled { .. } | ImageOrigin::Fetched { .. } = origin {
             job.add_event("", "Pulled", origin.message(&source.reference, &image));
         }
         lowers.insert(volume.name.clone(), job.host.images.store.lower_dirs(&image));

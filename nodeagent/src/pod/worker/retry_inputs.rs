@@ -10,6 +10,7 @@ use minipod_proto::v1::PodSpec;
 use super::Worker;
 use crate::api::sources::KnownObjects;
 use crate::image::Digest;
+use crate::image::cluster::NamedVersion;
 use crate::pod::plan::model::{Image, Step};
 
 /// The inputs of one attempt to start a container or to create the pod's volumes.
@@ -17,6 +18,8 @@ use crate::pod::plan::model::{Image, Step};
 pub(super) struct RetryInputs {
     /// The id of each image that the attempt needs. `None` for an image that the node does not have.
     images: Vec<Option<Digest>>,
+    /// The versions of those images that belong to the cluster, with their keepers.
+    versions: Vec<NamedVersion>,
     /// The objects that the pod refers to, such as ConfigMaps and Secrets.
     sources: KnownObjects,
     /// The Secrets among `sources` that contain credentials for registries.
@@ -31,7 +34,7 @@ impl RetryInputs {
     fn differ(&self, now: &Self, reason: &str) -> bool {
         match reason {
             "ErrImagePull" | "ImagePullBackOff" | "ErrImageNeverPull" => {
-                self.images != now.images || self.credentials != now.credentials
+                self.images != now.images || self.versions != now.versions || self.credentials != now.credentials
             }
             _ => self != now,
         }
@@ -74,13 +77,14 @@ impl Worker {
                 .collect(),
             name => vec![self.image_of(name)],
         };
+        let versions = images.iter().filter_map(|image| self.host.images.cluster.find(image)).collect();
         let images = images.iter().map(|image| Some(self.host.images.store.get(image)?.id)).collect();
         let container = self.pod.spec().container(name).filter(|it| self.host.devices.concerns(self.pod.spec(), it));
         let devices = container.map(|_| *self.host.devices.generation().borrow());
         let sources = self.host.sources.of_pod(&self.pod);
         let mut credentials = sources.clone();
         credentials.retain(|reference, _| is_pull_secret(self.pod.spec(), reference));
-        RetryInputs { images, sources, credentials, devices }
+        RetryInputs { images, versions, sources, credentials, devices }
     }
 
     /// Ends the back-off of failed attempts whose inputs have changed.
@@ -134,7 +138,8 @@ mod tests {
             [(Reference::Secret("s".to_owned()), content)].into()
         };
         let image = |text: &str| vec![Digest::parse(&format!("sha256:{}", text.repeat(64)))];
-        let before = RetryInputs { images: image("a"), sources: known("1"), credentials: known("1"), devices: None };
+        let before =
+            RetryInputs { images: image("a"), sources: known("1"), credentials: known("1"), ..RetryInputs::default() };
         let resent = RetryInputs { sources: known("1"), ..before.clone() };
         let new_value = RetryInputs { sources: known("2"), ..before.clone() };
         let new_credentials = RetryInputs { sources: known("2"), credentials: known("2"), ..before.clone() };

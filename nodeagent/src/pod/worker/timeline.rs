@@ -28,6 +28,7 @@ impl Worker {
                     ImageOrigin::Present => "already on the node",
                     ImageOrigin::Confirmed => "confirmed by the registry",
                     ImageOrigin::Pulled { .. } => "pulled",
+                    ImageOrigin::Fetched { .. } => "fetched from the cluster",
                 };
                 if let Some(stage) = stages.image_found(step, spec, origin, wall_us()) {
                     self.send_spans(&stage);

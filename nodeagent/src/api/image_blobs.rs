@@ -1,0 +1,72 @@
+//! The agent's calls for the images of the cluster: it reads blobs that other nodes keep, and reports the loss of its own.
+
+use std::time::Duration;
+
+use futures_util::stream::BoxStream;
+use futures_util::{StreamExt as _, TryFutureExt as _, TryStreamExt as _};
+use minipod_proto::v1::image_blobs_client::ImageBlobsClient;
+use minipod_proto::v1::{BlobLossReport, ReadBlobRequest};
+use prost::bytes::Bytes;
+use tokio::sync::watch;
+use tokio::time::timeout;
+use tonic::Status;
+use tonic::transport::Channel;
+
+use super::dialer::Dialer;
+use crate::image::Digest;
+use crate::image::cluster::BlobSource;
+
+/// How long a call waits for a session. After a boot, pods start before the first session.
+const SESSION_PATIENCE: Duration = Duration::from_secs(10);
+/// The API server may ask the node for its blobs before it answers a report.
+const REPORT_TIMEOUT: Duration = Duration::from_secs(30);
+
+/// Calls the service ImageBlobs.
+#[derive(Debug)]
+pub struct BlobCalls {
+    node: String,
+    dialer: Dialer,
+    server: watch::Sender<Option<String>>,
+}
+
+impl BlobCalls {
+    /// Makes no call before [`Self::use_server`].
+    #[must_use]
+    pub fn new(node: String, dialer: Dialer) -> Self {
+        Self { node, dialer, server: watch::Sender::new(None) }
+    }
+
+    /// Sets the API server whose session has brought the table of images. `None` means that the session has ended.
+    pub fn use_server(&self, server: Option<&str>) {
+        self.server.send_replace(server.map(str::to_owned));
+    }
+
+    /// Each call has its own connection, so that a blob never delays the heartbeats of the session.
+    async fn client(&self) -> Result<ImageBlobsClient<Channel>, Status> {
+        let mut servers = self.server.subscribe();
+        let waited = timeout(SESSION_PATIENCE, servers.wait_for(Option::is_some)).await;
+        let server = waited.ok().and_then(|server| server.ok()?.clone());
+        let server =
+            server.ok_or_else(|| Status::unavailable("this node reaches no API server that passes images on"))?;
+        let connected = self.dialer.connect(&server).await;
+        connected.map(ImageBlobsClient::new).map_err(|error| Status::unavailable(crate::report::chain(&error)))
+    }
+
+    /// Says that the node lacks a blob that it should keep.
+    ///
+    /// # Errors
+    /// When the API server has not taken the report.
+    pub async fn report_loss(&self) -> Result<(), Status> {
+        let mut client = self.client().await?;
+        let answer = timeout(REPORT_TIMEOUT, client.report_loss(BlobLossReport { node: self.node.clone() })).await;
+        answer.map_err(|_| Status::deadline_exceeded("the API server does not answer"))?.map(drop)
+    }
+}
+
+impl BlobSource for BlobCalls {
+    fn read(&self, digest: &Digest) -> BoxStream<'_, Result<Bytes, String>> {
+        let request = ReadBlobRequest { node: self.node.clone(), digest: digest.to_string() };
+        let opened = async move { Ok::<_, Status>(self.client().await?.read(request).await?.into_inner()) };
+        opened.try_flatten_stream().map_ok(|chunk| chunk.data).map_err(|status| status.message().to_owned()).boxed()
+    }
+}

@@ -1,0 +1,86 @@
+//! Connects the images that belong to the cluster with the rest of the agent: the session, the pods, and the disk's
+//! thresholds. `image::cluster` does the work.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use minipod_proto::v1::ClusterImageChanges;
+
+use super::images::Images;
+use crate::clock::boot_ms;
+use crate::image::cluster::NamedVersion;
+use crate::image::pull::Progress;
+use crate::image::{ImageError, ImageRecord};
+use crate::node::machine::FileSystem;
+use crate::node::pressure::thresholds::Signal;
+
+/// The longest pause of the upkeep on a node that has blobs. Each round checks at most one blob, and repeats the report
+/// of a loss.
+const UPKEEP_EVERY: Duration = Duration::from_secs(60);
+
+impl Images {
+    /// Takes a message of the session with `server`. Pods that come after it get the new versions.
+    pub fn take_table(&self, server: &str, changes: &ClusterImageChanges) {
+        self.blob_calls.use_server(Some(server));
+        if self.cluster.take(changes) {
+            self.start_inputs.send_replace(());
+        }
+    }
+
+    /// Notes the end of a session.
+    pub fn end_session(&self) {
+        self.blob_calls.use_server(None);
+        self.cluster.end_session();
+    }
+
+    /// Unpacks a version for a pod.
+    ///
+    /// # Errors
+    /// When no keeper gives it, or the node cannot unpack it.
+    pub async fn fetch(&self, wanted: &NamedVersion, progress: &Progress) -> Result<Arc<ImageRecord>, ImageError> {
+        self.cluster.fetch(wanted, &self.blob_calls, progress).await.inspect(|_| self.note_loaded())
+    }
+
+    /// The bytes that blobs can take before the node evicts pods. Blocks.
+    #[must_use]
+    pub fn room_bytes(&self) -> u64 {
+        let Some(disk) = FileSystem::of(&self.dir) else { return 0 };
+        let is_about_bytes = |signal| matches!(signal, Signal::NodefsAvailable | Signal::ImagefsAvailable);
+        let thresholds = self.eviction_thresholds.iter().filter(|threshold| is_about_bytes(threshold.signal));
+        let reserved_bytes = thresholds.map(|threshold| threshold.amount.of(disk.capacity_bytes)).max();
+        disk.available_bytes.saturating_sub(reserved_bytes.unwrap_or(0))
+    }
+
+    /// Follows the table on the disk, checks the kept blobs, and reports their loss. Returns only when the runtime shuts
+    /// down.
+    pub async fn keep_cluster_images(&self) {
+        let mut is_idle = true;
+        loop {
+            let is_due = tokio::select! {
+                // Cancel safe, as its documentation says.
+                () = self.cluster.changed() => false,
+                () = tokio::time::sleep(UPKEEP_EVERY), if !is_idle => true,
+            };
+            let cluster = self.cluster.clone();
+            let round = tokio::task::spawn_blocking(move || {
+                if is_due {
+                    cluster.scrub(boot_ms());
+                }
+                cluster.tidy(boot_ms())
+            });
+            let Ok(findings) = round.await else { return };
+            is_idle = findings.is_idle;
+            if findings.has_renamed {
+                self.node.report_changed_status();
+            }
+            if findings.lacks_blobs
+                && let Err(status) = self.blob_calls.report_loss().await
+            {
+                tracing::warn!(
+                    error = status.message(),
+                    "report that this node has lost blobs of the cluster's images"
+                );
+            }
+        }
+    }
+}

@@ -1,0 +1,92 @@
+//! Performs the API server's orders about the images that belong to the cluster. `ImageWork` describes each order.
+
+use std::sync::Arc;
+
+use minipod_cluster_images::{ImageAnswer, ImageBlob, ImageWork};
+use minipod_component_base::blocking_pipe::Reader;
+use minipod_proto::v1::tunnel_frame::Frame;
+use minipod_proto::v1::{ImageLoadResponse, TunnelFrame};
+use prost::bytes::Bytes;
+use tokio::sync::mpsc;
+use tonic::Status;
+
+use super::images::{info, load_status, send_written};
+use super::tunnel::{Tunnel, blocking};
+use crate::image::cluster::NamedVersion;
+use crate::image::{ImageError, LoadOptions};
+use crate::pod::images::Images;
+
+/// The frames that wait for the disk: 2 MiB.
+const QUEUED_FRAMES: usize = 8;
+
+pub(super) async fn serve(images: &Arc<Images>, tunnel: &mut Tunnel, work: &[u8]) -> Result<(), Status> {
+    match ImageWork::decode(work)? {
+        ImageWork::Missing(blobs) => {
+            let (blobs, room_bytes) = missing_and_room(images, blobs).await?;
+            tunnel.send(ImageAnswer::Missing { blobs, room_bytes }.to_frame()).await
+        }
+        ImageWork::Receive(blobs) => receive(images, tunnel, blobs).await,
+        ImageWork::Send(blobs) => {
+            let cluster = images.cluster.clone();
+            send_written(tunnel, move |mut out| cluster.blobs.send(&blobs, &mut out)).await
+        }
+        ImageWork::Describe { files, name, entrypoint } => {
+            let options = LoadOptions { name: Some(name), entrypoint, ..LoadOptions::default() };
+            let described = images.cluster.describe(files, options).await.map_err(|error| work_status(&error))?;
+            tunnel.send(ImageAnswer::Described(described).to_frame()).await
+        }
+        ImageWork::Provide { image, version } => {
+            let wanted = NamedVersion { image, version };
+            let record = tokio::select! {
+                record = images.cluster.provide(&wanted, &images.blob_calls) => record,
+                // The API server sends nothing more, so this arm only notices its end.
+                _ = tunnel.incoming.message() => return Err(Status::cancelled("the API server has ended the work")),
+            };
+            let record = record.map_err(|error| work_status(&error))?;
+            images.note_loaded();
+            tunnel.send(Frame::ImageLoaded(ImageLoadResponse { images: vec![info(&record)] })).await
+        }
+    }
+}
+
+fn work_status(error: &ImageError) -> Status {
+    if error.is_disk_full() { Status::resource_exhausted(crate::report::chain(error)) } else { load_status(error) }
+}
+
+async fn missing_and_room(images: &Arc<Images>, blobs: Vec<ImageBlob>) -> Result<(Vec<ImageBlob>, u64), Status> {
+    let images = images.clone();
+    blocking(move || (images.cluster.blobs.missing(&blobs), images.room_bytes())).await
+}
+
+fn total_bytes(blobs: &[ImageBlob]) -> u64 {
+    blobs.iter().map(|blob| blob.bytes).fold(0, u64::saturating_add)
+}
+
+async fn receive(images: &Arc<Images>, tunnel: &mut Tunnel, blobs: Vec<ImageBlob>) -> Result<(), Status> {
+    let (missing, room_bytes) = missing_and_room(images, blobs.clone()).await?;
+    let bytes = total_bytes(&missing);
+    if bytes > room_bytes {
+        return Err(Status::resource_exhausted(format!(
+            "the image needs {bytes} bytes, but node {} has only {room_bytes} before it would evict pods: free some disk",
+            images.node.name
+        )));
+    }
+    let (sender, pieces) = mpsc::channel(QUEUED_FRAMES);
+    let (cluster, mut awaited_bytes) = (images.cluster.clone(), total_bytes(&blobs));
+    let storing = tokio::task::spawn_blocking(move || cluster.blobs.receive(&blobs, Reader::new(pieces)));
+    while awaited_bytes > 0 {
+        let piece: Bytes = match tunnel.incoming.message().await {
+            Ok(Some(TunnelFrame { frame: Some(Frame::Data(piece)) })) => piece,
+            _ => break,
+        };
+        awaited_bytes = awaited_bytes.saturating_sub(piece.len() as u64);
+        // The thread has the reason for which it takes no more.
+        if !piece.is_empty() && sender.send(piece).await.is_err() {
+            break;
+        }
+    }
+    let is_cut_off = awaited_bytes > 0 && !sender.is_closed();
+    drop(sender);
+    let stored = storing.await.map_err(|error| Status::internal(error.to_string()))?;
+    stored.map_err(|error| if is_cut_off { Status::aborted("the upload was cut off") } else { work_status(&error) })
+}
