@@ -24,7 +24,7 @@ pub(crate) fn total_bytes<'a>(blobs: impl IntoIterator<Item = &'a ImageBlob>) ->
 
 impl ImageKeepers {
     /// Asks some of the nodes for these blobs, and returns the answers, that of the best keeper first: it has room, is
-    /// not cordoned, and lacks the least. A node without room comes last, because its disk may still take the blobs.
+    /// not cordoned, and lacks the least.
     pub(crate) async fn survey(&self, mut nodes: Vec<String>, blobs: &[ImageBlob]) -> Result<Vec<NodeStock>, Status> {
         let mut kept = HashMap::<String, HashSet<ImageBlob>>::new();
         for version in self.images().iter().flat_map(|image| &image.status.versions) {
