@@ -23,8 +23,8 @@
 //!
 //! The store keeps one JSON record per image in `<data-dir>/images`. It keeps each layer once, unpacked, in
 //! `<data-dir>/layers/<diff id>/fs`, ready to be a lower directory of an overlayfs mount. A node of a cluster with
-//! loaded images also has their table in `<data-dir>/images/cluster-table`. A *keeper* of such an image has its blobs in
-//! `<data-dir>/images/blobs`, because a tar that is made from an unpacked layer has another digest.
+//! loaded images also has their table in `<data-dir>/images/cluster-table`. A *keeper* of such an image has its blobs
+//! in `<data-dir>/images/blobs`, because a tar that is made from an unpacked layer has another digest.
 //!
 //! Terms of the OCI image specification: a *manifest* lists an image's *config* and its *layers*; an *index* lists
 //! manifests, one for each platform. All of these are stored and sent as *blobs*, named by their digest. A layer's

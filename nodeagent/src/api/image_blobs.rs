@@ -1,4 +1,4 @@
-//! The agent's calls for the images of the cluster: it reads blobs that other nodes keep, and reports the loss of its own.
+//! The agent's calls for the cluster's images: it reads blobs that other nodes keep, and reports the loss of its own.
 
 use std::time::Duration;
 

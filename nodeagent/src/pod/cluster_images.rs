@@ -51,8 +51,8 @@ impl Images {
         disk.available_bytes.saturating_sub(reserved_bytes.unwrap_or(0))
     }
 
-    /// Follows the table on the disk, checks the kept blobs, and reports their loss. Returns only when the runtime shuts
-    /// down.
+    /// Follows the table on the disk, checks the kept blobs, and reports their loss. Returns only when the runtime
+    /// shuts down.
     pub async fn keep_cluster_images(&self) {
         let mut is_idle = true;
         loop {

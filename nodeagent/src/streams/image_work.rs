@@ -67,7 +67,7 @@ async fn receive(images: &Arc<Images>, tunnel: &mut Tunnel, blobs: Vec<ImageBlob
     let bytes = total_bytes(&missing);
     if bytes > room_bytes {
         return Err(Status::resource_exhausted(format!(
-            "the image needs {bytes} bytes, but node {} has only {room_bytes} before it would evict pods: free some disk",
+            "the image needs {bytes} bytes, and node {} would evict pods after {room_bytes}: free some disk space",
             images.node.name
         )));
     }

@@ -1,4 +1,4 @@
-//! Plans the images that belong to the cluster: those of an archive for all architectures, and one version for this node.
+//! Plans the cluster's images: those of an archive for all architectures, and one version for this node.
 
 use std::collections::{BTreeSet, HashSet};
 

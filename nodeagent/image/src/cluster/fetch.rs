@@ -62,7 +62,8 @@ impl ClusterImageStore {
     /// Unpacks a version at the end of a load into the cluster. A current version takes the name from any other image.
     ///
     /// # Errors
-    /// [`ImageError::WouldNotRun`] if it is for other machines, and the other image runs here. See also [`Self::fetch`].
+    /// [`ImageError::WouldNotRun`] if it is for other machines, and the other image runs here. Otherwise as
+    /// [`Self::fetch`].
     pub fn provide<'a>(
         self: &'a Arc<Self>,
         wanted: &'a NamedVersion,
@@ -136,8 +137,8 @@ impl ClusterImageStore {
         fetch_lock.lock_owned().await
     }
 
-    /// The diff ids of the layers whose blobs the fetch needs. A layer of a private image counts as missing, because all
-    /// pods may use the cluster's images.
+    /// The diff ids of the layers whose blobs the fetch needs. A layer of a private image counts as missing, because
+    /// all pods may use the cluster's images.
     fn missing_layers<'a>(&self, layout: &mut Layout, version: &'a ImageVersion) -> BTreeSet<&'a str> {
         let mut is_reused =
             |diff_id: &str| Digest::parse(diff_id).is_some_and(|diff| layout.reuse_layer(&diff, "", None));

@@ -61,8 +61,8 @@ impl ImageStore {
             digests.insert(manifest.clone());
         }
         if let Some(name) = name.reference.name().filter(|_| name.takes_name) {
-            // A name that a load gave to this node alone does not end with the cluster's image. A store that is restored
-            // from before that image has workloads that count on the name.
+            // A name that a load gave to this node alone does not end with the cluster's image. A store that is
+            // restored from before that image has workloads that count on the name.
             let was_own = self.find(&name).is_some_and(|old| {
                 old.name_origins.get(&name) != Some(&NameOrigin::Cluster) && !old.pulled.contains_key(&name)
             });
