@@ -1,7 +1,9 @@
 //! restic reads the repositories that this crate writes.
 
 use std::{
+    collections::BTreeSet,
     fs,
+    io::{self, Cursor},
     os::unix::fs::MetadataExt,
     process::{Command, Stdio},
     sync::{
@@ -10,7 +12,7 @@ use std::{
     },
 };
 
-use minipod_backup::Repository;
+use minipod_backup::{Manifest, OpenBlob, Repository};
 
 use crate::fixture::{Fixture, PASSWORD, all_parts, describe, fill, later, noise, python};
 
@@ -44,6 +46,35 @@ fn restic_checks_and_restores_a_backup_also_after_a_prune() {
     assert_eq!(describe(&fixture.path("two/claims/data")), expected);
     fixture.restic(&["restore", "latest", "--target", "files"]);
     assert_eq!(fs::read(fixture.path("files/objects")).unwrap(), b"the objects");
+}
+
+#[test]
+fn a_blob_of_an_image_is_read_once_and_outlives_its_first_backup() {
+    let fixture = Fixture::new();
+    let (repository, layer) = (&fixture.repository, noise(3, 700_000));
+    let digits = hex::encode(ring::digest::digest(&ring::digest::SHA256, &layer));
+    let (digest, wrong) = (format!("sha256:{digits}"), format!("sha256:{}", "0".repeat(64)));
+    let digests = BTreeSet::from([digest.clone(), wrong.clone()]);
+    let sources: [(&str, OpenBlob, &str); 2] = [
+        ("first", &|_| Ok(Box::new(Cursor::new(layer.clone()))), "has arrived damaged"),
+        ("second", &|_| Err(io::Error::other("away")), "away"),
+    ];
+    for (name, open, reason) in sources {
+        let manifest = Manifest { name: name.into(), ..Manifest::default() };
+        repository.finish(&manifest, vec![("store".into(), Box::new(name.as_bytes()))]).unwrap();
+        let blobs = repository.save_blobs(&digests, open).unwrap();
+        assert!(blobs.failures.len() == 1 && blobs.failures[&wrong].ends_with(reason), "{:?}", blobs.failures);
+        repository.amend_with_blobs(&manifest, blobs).unwrap();
+    }
+    repository.forget(&["first".into()]).unwrap();
+    repository.prune().unwrap();
+    let (found, mut read) = (repository.find_blobs(&digests).unwrap(), Vec::new());
+    found.copy(&digest, &mut read).unwrap();
+    assert!(found.copy(&wrong, &mut read).unwrap_err().to_string().starts_with("no backup has"));
+    fixture.restic(&["check", "--read-data"]);
+    fixture.restic(&["restore", "latest", "--target", "files"]);
+    assert!(read == layer && fs::read(fixture.path(&format!("files/image-blob-{digits}"))).unwrap() == layer);
+    assert_eq!(fs::read(fixture.path("files/store")).unwrap(), b"second");
 }
 
 #[test]

@@ -39,8 +39,6 @@ pub struct LoadArgs {
 pub struct LoadedImages {
     pub images: Vec<LoadedImage>,
     pub sent_bytes: u64,
-    /// The part of the archive that the cluster had already.
-    pub had_bytes: u64,
 }
 
 /// One name of an archive, for one architecture.
@@ -56,6 +54,7 @@ struct ClusterLoad {
     /// Its nodes include the older ones. It has no images if the cluster cannot keep any.
     summary: ClusterImageLoadSummary,
     sent_bytes: u64,
+    /// The part of the archive that the cluster had already.
     had_bytes: u64,
 }
 
@@ -93,7 +92,7 @@ pub async fn run(connection: &Connection, options: &LoadArgs) -> Result<(), CliE
 /// Loads an archive for the cluster. Nodes unpack its images when a pod needs them. Fails if one node fails.
 pub async fn load_on_demand(client: &Client, source: ArchiveSource) -> Result<LoadedImages, CliError> {
     let start = ClusterImageLoadStart { on_demand: true, ..Default::default() };
-    let ClusterLoad { summary, sent_bytes, had_bytes } = load_for_cluster(client, source, start).await?;
+    let ClusterLoad { summary, sent_bytes, .. } = load_for_cluster(client, source, start).await?;
     if let Some(PerNode { node, error, .. }) = summary.nodes.iter().find(|node| !node.error.is_empty()) {
         return Err(CliError::FailedWithoutHint(format!("load the image into node {node}: {error}")));
     }
@@ -106,11 +105,7 @@ pub async fn load_on_demand(client: &Client, source: ArchiveSource) -> Result<Lo
         images.sort();
         images.dedup();
     }
-    if images.is_empty() {
-        Err(no_node_is_ready("the image"))
-    } else {
-        Ok(LoadedImages { images, sent_bytes, had_bytes })
-    }
+    if images.is_empty() { Err(no_node_is_ready("the image")) } else { Ok(LoadedImages { images, sent_bytes }) }
 }
 
 fn no_node_is_ready(what: &str) -> CliError {
