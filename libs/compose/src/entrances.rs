@@ -14,7 +14,10 @@ use crate::{
     plan::{SERVICE_LABEL, ServiceEntrance},
 };
 
-pub(crate) fn protocol_name(protocol: PortProtocol) -> &'static str {
+/// The most published ports of a service. Each takes a rule on every node, and a line of two objects.
+const MAX_PORTS: usize = 2_000;
+
+fn protocol_name(protocol: PortProtocol) -> &'static str {
     match protocol {
         PortProtocol::Tcp => "TCP",
         PortProtocol::Udp => "UDP",
@@ -52,8 +55,13 @@ impl<'a> ProjectEntrances<'a> {
     pub fn publish(&mut self, draft: &mut ProjectDraft, member: &PodMember<'a>) -> Option<Value> {
         let first = &member.service.ports.first()?.place;
         if member.has_network_mode("host") || networks::is_closed(draft, member) {
-            let reason = "as in Docker, with `network_mode: host` or `none`, and with internal networks alone";
+            let reason = "Docker publishes no port with `network_mode: host` or `none`, or with only internal networks";
             draft.findings.without_effect(first, member.key("ports"), reason);
+            return None;
+        }
+        if let Some(port) = member.service.ports.get(MAX_PORTS) {
+            let message = format!("want at most {MAX_PORTS} ports: for a larger range, use `network_mode: host`");
+            draft.findings.refuse(&port.place, member.key("ports"), message);
             return None;
         }
         let (fixed_name, any_name) = (label_of(&[&member.id, "published"]), label_of(&[&member.id, "node-ports"]));

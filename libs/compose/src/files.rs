@@ -38,11 +38,16 @@ pub(crate) struct SmallFile {
     mode: u32,
 }
 
+pub(crate) fn unreadable(error: io::Error) -> String {
+    match error.kind() {
+        io::ErrorKind::NotFound => "its path does not exist on this machine: create it".to_owned(),
+        other => format!("cannot read its path on this machine: {other}"),
+    }
+}
+
 impl SmallFile {
-    /// # Errors
-    /// A message for the user.
+    /// The error is a message for the user.
     pub fn read(files: &dyn LocalFiles, path: &Path) -> Result<Self, String> {
-        let unreadable = |error: io::Error| format!("cannot read its file: {}", error.kind());
         match files.describe(path).map_err(unreadable)? {
             LocalEntry::File { size_bytes, mode } if size_bytes <= MAX_CONTENT_BYTES => {
                 let name = path.file_name().unwrap_or_default().to_string_lossy().into_owned();

@@ -242,7 +242,7 @@ impl MountTranslator<'_, '_> {
             Ok(LocalEntry::Directory) if self.shared.writable.contains(path) => Ok(None),
             Ok(LocalEntry::Directory) => SmallFile::read_tree(files, path)
                 .map(|tree| tree.map(SmallContent::Directory))
-                .map_err(|error| format!("cannot read its directory: {}", error.kind())),
+                .map_err(files::unreadable),
             Err(error) if error.kind() == ErrorKind::NotFound && may_be_missing => {
                 self.note(mount, "the local path does not exist, so the volume begins as an empty directory");
                 return self.directory(mount, path, false);

@@ -90,7 +90,9 @@ pub(crate) fn join(draft: &mut ProjectDraft, group: &ServiceGroup, open_rules: V
         match mode.value.as_str() {
             "host" => {
                 (pod.spec.host_network, pod.is_exclusive) = (true, true);
-                pod.spec.dns_policy = "ClusterFirstWithHostNet".to_owned();
+                if pod.spec.dns_policy.is_empty() {
+                    pod.spec.dns_policy = "ClusterFirstWithHostNet".to_owned();
+                }
                 return;
             }
             // On Docker's own bridge, a container is apart from the networks of the project.
