@@ -37,7 +37,8 @@ fn put_deployment(fake: &Fake, image: &str, phase: &str, settled: (&str, i64)) {
 
 fn put_set(fake: &Fake, revision: u32, image: &str, suffix: &str) {
     let annotations = json!({
-        "deployment.kubernetes.io/revision": revision.to_string(), "minipod.dev/sources": format!("ConfigMap/m={suffix}"),
+        "deployment.kubernetes.io/revision": revision.to_string(),
+        "minipod.dev/sources": format!("ConfigMap/m={suffix}"),
     });
     let uid = fake.stored(Kind::Deployment, "default/a").expect("the Deployment").meta().uid.clone();
     let owners = json!([{"apiVersion": "apps/v1", "kind": "Deployment", "name": "a", "uid": uid}]);

@@ -10,7 +10,7 @@ use crate::{
     owner::{self, StoredDocument},
 };
 
-/// The pause after a change of the Deployment. Only its own Secret usually follows it, and each release waits this long.
+/// The pause after a change of the Deployment. It is short, because each release with sources waits this long.
 const SHORT_PAUSE_MS: i64 = 300;
 /// The pause after a change of sources alone, or while one is missing. helm writes Services and roles in between.
 const LONG_PAUSE_MS: i64 = 2_000;

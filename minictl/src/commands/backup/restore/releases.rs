@@ -34,8 +34,8 @@ pub fn proven(saved: &Object) -> Option<Object> {
     }
 }
 
-/// Gives each Deployment whose release had gone back the template that its pods had, and its ConfigMaps the content that
-/// these pods had. `saved` has all objects of the backup.
+/// Gives each Deployment whose release had gone back the template that its pods had, and its ConfigMaps the content
+/// that these pods had. `saved` has all objects of the backup.
 pub fn take_last_good(created: &mut [Object], saved: &[Object]) {
     let find = |kind: Kind, name: &str| {
         saved.iter().find(|object| object.kind_of() == Some(kind) && object.meta().name == name)
