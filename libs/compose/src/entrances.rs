@@ -28,7 +28,8 @@ fn protocol_name(protocol: PortProtocol) -> &'static str {
 /// A port of a Service.
 pub(crate) fn service_port(port: u16, target: u16, protocol: PortProtocol) -> Value {
     let protocol = protocol_name(protocol);
-    json!({"name": format!("{}-{port}", protocol.to_ascii_lowercase()), "port": port, "targetPort": target, "protocol": protocol})
+    let name = format!("{}-{port}", protocol.to_ascii_lowercase());
+    json!({"name": name, "port": port, "targetPort": target, "protocol": protocol})
 }
 
 /// The ports of its container that a service names.
@@ -82,7 +83,9 @@ impl<'a> ProjectEntrances<'a> {
         let selector = json!({SERVICE_LABEL: member.id});
         if !fixed.is_empty() {
             // Node ports would be a second entrance that the file does not name.
-            let spec = json!({"type": "LoadBalancer", "allocateLoadBalancerNodePorts": false, "selector": selector, "ports": fixed});
+            let spec = json!({
+                "type": "LoadBalancer", "allocateLoadBalancerNodePorts": false, "selector": selector, "ports": fixed,
+            });
             draft.add_own(member, Kind::Service, &fixed_name, (first, "ports"), json!({"spec": spec}));
         }
         if !any.is_empty() {
@@ -159,7 +162,7 @@ impl<'a> ProjectEntrances<'a> {
         None
     }
 
-    /// Adds the Ingress for the hosts of `member` in the pod of `leader`, and returns the rule that lets the gateway in.
+    /// Adds the Ingress for the hosts of `member` in the pod of `leader`, and returns the gateway's ingress rule.
     pub fn route(&mut self, draft: &mut ProjectDraft, member: &PodMember<'a>, leader: &PodMember) -> Option<Value> {
         const KEY: &str = "x-minipod.host";
         let extension = &member.extension;
@@ -184,7 +187,8 @@ impl<'a> ProjectEntrances<'a> {
             json!({"selector": {SERVICE_LABEL: leader.id}, "ports": [service_port(port, port, PortProtocol::Tcp)]});
         draft.add_own(member, Kind::Service, &backend, (place, KEY), json!({"spec": spec}));
         let path = extension.path.as_deref().unwrap_or("/");
-        let paths = json!([{"path": path, "pathType": "Prefix", "backend": {"service": {"name": backend, "port": {"number": port}}}}]);
+        let service = json!({"name": backend, "port": {"number": port}});
+        let paths = json!([{"path": path, "pathType": "Prefix", "backend": {"service": service}}]);
         let (mut rules, mut with_tls) = (Vec::new(), Vec::new());
         for Written { value: host, place, .. } in &extension.hosts {
             if let Some(other) = self.routes.insert((host.clone(), path.to_owned()), member.name) {

@@ -54,7 +54,8 @@ impl SmallFile {
                 Ok(Self { path: name, bytes: files.read(path).map_err(unreadable)?, mode })
             }
             LocalEntry::File { size_bytes, .. } => Err(format!(
-                "its file has {size_bytes} bytes, want at most {MAX_CONTENT_BYTES}: mount its directory, or put it into the image"
+                "its file has {size_bytes} bytes, want at most {MAX_CONTENT_BYTES}: mount its directory, or \
+                 put it into the image"
             )),
             LocalEntry::Directory | LocalEntry::Special => Err("want a regular file".to_owned()),
         }

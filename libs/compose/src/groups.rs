@@ -124,7 +124,8 @@ fn check_members(members: &[PodMember], awaited: &AwaitedNames, findings: &mut C
             || !service.ports.is_empty();
         if position > 0 && has_keys_of_pod {
             let message = format!(
-                "shares the pod of {}: give ports, hostname, domainname, scale, sleep, rollback and node to that service",
+                "shares the pod of {}: give ports, hostname, domainname, scale, sleep, rollback and node \
+                 to that service",
                 members[0].name
             );
             findings.refuse(&service.place, member.key(""), message);

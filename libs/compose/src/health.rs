@@ -73,7 +73,7 @@ pub(crate) fn probes(
         failure_threshold: i32::try_from(check.retries.unwrap_or(DEFAULT_RETRIES)).unwrap_or(i32::MAX),
         ..Probe::default()
     };
-    // The startup probe finds the first success soon, also with a long interval. The readiness probe follows it at once.
+    // The startup probe finds the first success soon, also with a long interval. Readiness follows at once.
     let period_seconds = check.start_interval.map_or(1, whole_seconds);
     if period_seconds < readiness.period_seconds {
         container.startup_probe =

@@ -1,4 +1,4 @@
-//! Collects the objects of a project, finds names that are used twice, and checks each object by the API server's rules.
+//! Collects the objects of a project, finds names that are used twice, and checks each by the API server's rules.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -85,8 +85,8 @@ pub(crate) const OF_OTHERS: &[(&str, KeyVerdict)] = &[
 ];
 
 pub(crate) const LABELS: &str = "the tools that read Docker's labels do not see pods";
-pub(crate) const NO_DOCKER: &str = "the nodes run no Docker, and a runtime's socket would give the service the whole node. \
-    Remove it. For a proxy such as Traefik, give each service `x-minipod: {host: NAME}` instead";
+pub(crate) const NO_DOCKER: &str = "the nodes run no Docker, and a runtime's socket would give the service the \
+    whole node. Remove it. For a proxy such as Traefik, give each service `x-minipod: {host: NAME}` instead";
 const GUARDED: &str = "a guarded release watches the new pods, and goes back if one fails";
 
 pub(crate) fn verdict(table: &[(&str, KeyVerdict)], key: &str) -> Option<KeyVerdict> {

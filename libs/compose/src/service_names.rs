@@ -63,7 +63,7 @@ pub(crate) fn add_all(draft: &mut ProjectDraft, groups: &[ServiceGroup], pods: &
             add_alias(draft, leader, other, &mut owners);
         }
         let checks: Vec<_> = group.members.iter().filter_map(|member| health::own_check(member.service)).collect();
-        // /etc/hosts has the host name. A check that calls another name of its own pod needs that name before it passes.
+        // /etc/hosts has the host name. A check that calls another name of its own pod needs that name first.
         let mut own_names =
             others.iter().map(|other| other.name).chain([leader.name]).filter(|name| *name != pod.spec.hostname);
         let calls_itself =
@@ -119,7 +119,8 @@ fn add_alias<'a>(
         }
         format!("it leads to the service {owner}, so choose another")
     } else {
-        let spec = json!({"type": "ExternalName", "externalName": format!("{}.{}.svc.cluster.local", leader.id, draft.namespace)});
+        let target = format!("{}.{}.svc.cluster.local", leader.id, draft.namespace);
+        let spec = json!({"type": "ExternalName", "externalName": target});
         draft.add_own(leader, Kind::Service, &id, (other.place, "aliases"), json!({"spec": spec}));
         owners.insert(id, leader.name);
         return;
@@ -141,7 +142,7 @@ fn host_name(draft: &mut ProjectDraft, leader: &PodMember, pod: &mut PodDraft) {
         }
         return;
     }
-    // Replicas need different names. A single pod keeps its name, because programs such as RabbitMQ store data under it.
+    // Replicas need different names. A single pod keeps its name, because RabbitMQ and others store data under it.
     if own.is_none() && domain.is_none() && service.replicas.as_ref().is_some_and(|replicas| replicas.value > 1) {
         return;
     }

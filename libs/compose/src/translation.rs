@@ -97,8 +97,8 @@ fn add_namespace(draft: &mut ProjectDraft) {
     let name = draft.namespace.clone();
     if dns_label(&name).is_err() || name.starts_with("kube-") {
         let message = format!(
-            "the project's name {name:?} cannot name its namespace: want at most 63 characters, a letter or digit at the \
-             end, and no kube- at the start. Set `name` or --project-name"
+            "the project's name {name:?} cannot name its namespace: want at most 63 characters, a letter or digit at \
+             the end, and no kube- at the start. Set `name` or --project-name"
         );
         draft.findings.refuse(&FilePlace::default(), "name", message);
     }

@@ -6,7 +6,12 @@ use crate::{PinnedImages, translate};
 const FILES: &str = "\
 services:
   db: {image: postgres, environment: {PASSWORD: $DB}, volumes: ['data:/data']}
-  migrate: {build: ., image: app, environment: {TOKEN: $TOKEN}, volumes: ['./schema.sql:/schema.sql:ro'], secrets: [key]}
+  migrate:
+    build: .
+    image: app
+    environment: {TOKEN: $TOKEN}
+    volumes: ['./schema.sql:/schema.sql:ro']
+    secrets: [key]
   web:
     image: app
     ports: ['8080:80']
