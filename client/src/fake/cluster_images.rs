@@ -66,7 +66,8 @@ grpc_service! {
 impl FakeKeepers {
     async fn load(&self, request: Request<Streaming<ClusterImageLoadRequest>>) -> Answer<LoadStream> {
         let shared = self.0.clone();
-        let summary = shared.lock().kept_images.summary.clone().ok_or_else(|| Status::unimplemented(""))?;
+        let unknown = || Status::permission_denied("user \"dev\" cannot call /minipod.v1.ClusterImages/Load");
+        let summary = shared.lock().kept_images.summary.clone().ok_or_else(unknown)?;
         let mut input = request.into_inner();
         let Some(Message::Start(start)) = input.message().await?.and_then(|request| request.message) else {
             return Err(Status::invalid_argument("the first message must be start"));
