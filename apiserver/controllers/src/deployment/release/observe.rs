@@ -150,7 +150,9 @@ fn crash<'a>(pod: &Pod, spec: &Container, status: &'a ContainerStatus) -> Option
 
 fn describe_end(spec: &Container, end: &ContainerStateTerminated) -> String {
     let (name, code) = (&spec.name, end.exit_code);
-    let has_deadly_probe = spec.liveness_probe.is_some() || spec.startup_probe.is_some();
+    // `minictl compose` makes startup probes that never give up.
+    let has_deadly_probe =
+        spec.liveness_probe.iter().chain(&spec.startup_probe).any(|probe| probe.failure_threshold < i32::MAX);
     match end.reason.as_str() {
         "OOMKilled" => format!("container {name} was killed for lack of memory (OOMKilled)"),
         "StartError" => format!("container {name} cannot start: {}", end.message),

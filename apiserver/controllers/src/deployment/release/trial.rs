@@ -94,7 +94,10 @@ impl SetTrial<'_> {
         let watch_s = self.ready().map(|seen| seen.seconds_to_be_killed().max(rules.watch_s())).max();
         let end = watch_s.map(|watch_s| timer_start(progress.ready_since_ms, self.context).plus_seconds(watch_s));
         if wait.is_some() || end.is_some_and(|end| !self.context.has_come(end, plan)) {
-            progress.blocked_since_ms = None;
+            // A second watch of proved pods, after a start of the API server, is no progress.
+            if wait.is_some_and(|wait| wait.is_changing) || count(self.ready()) > progress.proved {
+                progress.blocked_since_ms = None;
+            }
             return TrialResult::Open;
         }
         self.blockade(progress, plan).map_or(TrialResult::Passed, TrialResult::Failed)

@@ -7,7 +7,7 @@ use minipod_proto::{
 };
 
 use super::world::{DEADLINE_S, GUARD, READINESS, World, helm_succeeds, kubectl_succeeds};
-use crate::fake::Cluster;
+use crate::{fake::Cluster, pods};
 
 const LIVENESS: &str = "livenessProbe: {exec: {command: [a]}, periodSeconds: 4}";
 
@@ -67,7 +67,12 @@ fn goes_back(is_killed: bool) {
         world.cluster.after_writes = Some(Box::new(move |cluster| {
             assert_ne!(kubectl_succeeds(cluster), Some(true), "{cause}");
             assert!(!helm_succeeds(cluster, 3), "{cause}");
-            assert!(cluster.context().view.list(Kind::Pod, "").len() <= 4, "{cause}");
+            let owned = cluster.context().view.list(Kind::Pod, "");
+            // The surge limits the sizes of the ReplicaSets, so a lost deletion leaves a further pod for a moment.
+            let active = pods::pods(&owned).filter(|(_, pod)| pods::is_active(pod)).count();
+            assert!(is_killed || active <= 4, "{cause}");
+            let sizes = cluster.column("ReplicaSet", "/spec/replicas");
+            assert!(sizes.split(' ').filter_map(|size| size.parse::<u32>().ok()).sum::<u32>() <= 4, "{cause}: {sizes}");
             if is_killed {
                 restart_at_each_step(cluster, &mut last_step);
             }
