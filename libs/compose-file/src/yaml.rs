@@ -5,6 +5,7 @@ use std::{collections::HashMap, rc::Rc};
 use saphyr_parser::{Event, Parser, ScalarStyle, ScanError, Tag};
 
 use crate::{
+    dialect,
     loading::Loading,
     problem::quoted,
     syntax::{
@@ -24,7 +25,8 @@ pub(crate) fn read_documents(loading: &Loading, origin: &Rc<FileOrigin>, text: &
             format!("found the space U+{:04X}, which YAML takes for a letter, want a plain space", u32::from(space));
         loading.suspect(&origin.place.at_line(line), message);
     }
-    let mut reader = YamlReader { loading, origin, parser: Parser::new_from_str(text), anchors: HashMap::new() };
+    let text = dialect::strict_yaml(loading, &origin.place, text);
+    let mut reader = YamlReader { loading, origin, parser: Parser::new_from_str(&text), anchors: HashMap::new() };
     let mut documents = Vec::new();
     loop {
         match reader.next()? {
