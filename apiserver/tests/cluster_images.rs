@@ -18,10 +18,10 @@ use minipod_proto::{
     v1::{
         AgentHello, AgentMessage, BlobLossReport, ClusterImageLoadRequest, ClusterImageLoadStart,
         ClusterImageLoadSummary, ImageListResponse, ImageLoadResponse, ImageRemoveRequest, OpenStream, ReadBlobRequest,
-        TunnelEnd, TunnelFrame, agent_message, cluster_image_load_news::News, cluster_image_load_request::Message,
-        cluster_image_load_start::File, cluster_images_client::ClusterImagesClient,
-        image_blobs_client::ImageBlobsClient, images_client::ImagesClient, nodes_client::NodesClient,
-        open_stream::Request, server_message, tunnel_frame::Frame,
+        TunnelEnd, TunnelFrame, UpdateRequest, agent_message, cluster_image_load_news::News,
+        cluster_image_load_request::Message, cluster_image_load_start::File,
+        cluster_images_client::ClusterImagesClient, image_blobs_client::ImageBlobsClient, images_client::ImagesClient,
+        nodes_client::NodesClient, open_stream::Request, server_message, tunnel_frame::Frame,
     },
 };
 use tokio::sync::mpsc;
@@ -51,6 +51,7 @@ struct FakeNode {
     room_bytes: u64,
     /// Whether it breaks off in the middle of each blob that it sends.
     is_flaky: bool,
+    has_broken_disk: bool,
     table: ImageTable,
     /// The last digit of the id that the table had for the name, when each pod came.
     seen_by_pods: Vec<Option<char>>,
@@ -62,6 +63,8 @@ type SharedNode = Arc<Mutex<FakeNode>>;
 async fn join(server: &Server, name: &str, room_bytes: u64) -> SharedNode {
     let mut registered = node(name, "4", "4Gi", "10");
     registered.status_mut().declared_features.push(features::CLUSTER_IMAGES.into());
+    let architecture = if name == "arm" { "arm64" } else { "amd64" };
+    registered.status_mut().node_info.get_or_insert_default().architecture = architecture.into();
     register(server, registered).await;
     let state = Arc::new(Mutex::new(FakeNode { room_bytes, ..FakeNode::default() }));
     let (send, messages) = mpsc::channel(1);
@@ -117,6 +120,7 @@ async fn work(order: ImageWork, inbound: &mut Streaming<TunnelFrame>, node: &Sha
             blobs.retain(|blob| !node.blobs.contains(&digit_of(&blob.digest)));
             (Some(ImageAnswer::Missing { blobs, room_bytes: node.room_bytes }.to_frame()), Code::Ok)
         }
+        ImageWork::Receive(_) if node.has_broken_disk => (None, Code::Internal),
         ImageWork::Receive(blobs) if received == Vec::from_iter(digits(&blobs).into_iter().flat_map(content)) => {
             node.blobs.extend(digits(&blobs));
             (None, Code::Ok)
@@ -127,12 +131,18 @@ async fn work(order: ImageWork, inbound: &mut Streaming<TunnelFrame>, node: &Sha
             digit if node.is_flaky => (Some(Frame::Data(content(digit).slice(..3))), Code::Unavailable),
             digit => (Some(Frame::Data(content(digit))), Code::Ok),
         },
-        // Each file is a layer, and the last one gives the id.
+        // Each file is a layer, and the last one gives the id. The ids a and b have an architecture.
         ImageWork::Describe { files, name, .. } => {
             let blobs = files.into_iter().map(|file| file.blob);
             let layers = blobs.map(|ImageBlob { digest, bytes }| ImageLayer { diff_id: digest.clone(), digest, bytes });
             let layers = Vec::from_iter(layers);
-            let version = ImageVersion { id: layers[layers.len() - 1].digest.clone(), layers, ..Default::default() };
+            let id = layers[layers.len() - 1].digest.clone();
+            let architecture = match digit_of(&id) {
+                'a' => "amd64",
+                'b' => "arm64",
+                _ => "",
+            };
+            let version = ImageVersion { id, layers, architecture: architecture.into(), ..Default::default() };
             (Some(ImageAnswer::Described(vec![DescribedImage { names: vec![name], version }]).to_frame()), Code::Ok)
         }
         ImageWork::Provide { version, .. } => {
@@ -271,6 +281,8 @@ async fn lost_and_damaged_copies_are_made_again() {
     until_kept(server, "ab", &[]).await;
 
     let c = join(server, "c", 700).await;
+    let with_more_room = join(server, "d", 750).await;
+    lock(&with_more_room).has_broken_disk = true;
     server.objects().await.delete(delete("Node", "", "a")).await.expect("deleted");
     until_kept(server, "bc", &[]).await;
 
@@ -286,6 +298,33 @@ async fn lost_and_damaged_copies_are_made_again() {
     .await;
     assert_eq!(load(server, "12", true).await.0, "1");
     until_kept(server, "bc", &[]).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_version_stays_for_its_architecture_and_for_a_pod_that_runs_it() {
+    let cluster = Cluster::start().await;
+    let server = &cluster.server;
+    let nodes = [join(server, "a", 900).await, join(server, "arm", 800).await];
+    load(server, "a", true).await;
+    load(server, "b", false).await;
+    assert_eq!(nodes.each_ref().map(|node| lock(node).unpacked.clone()), ["a", "b"]);
+
+    load(server, "1", true).await;
+    let mut user = pod("p", "100m", "10Mi");
+    user.spec_mut().node_name = "a".into();
+    user.spec_mut().containers[0].image = format!("web:1@{}", digest('a'));
+    let mut user = create_pod(server, user).await;
+    user.metadata.get_or_insert_default().resource_version.clear();
+    let mut images = ImagesClient::new(server.channel().await);
+    for (phase, refusal) in [("Running", "pod default/p runs one of its versions"), ("Succeeded", "")] {
+        user.status_mut().phase = phase.into();
+        let report = UpdateRequest { object: Some(user.clone().into()), dry_run: false };
+        server.objects().await.update_status(report).await.expect("written");
+        let removed = images.remove(ImageRemoveRequest { nodes: Vec::new(), images: vec!["web:1".into()] }).await;
+        let error = removed.expect("an answer").into_inner().nodes.remove(0).error;
+        assert!(error.ends_with(refusal), "{phase}: {error}");
+        assert_eq!(stored(server).await.is_ok(), phase == "Running", "{phase}: {error}");
+    }
 }
 
 #[tokio::test(flavor = "multi_thread")]

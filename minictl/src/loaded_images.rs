@@ -27,6 +27,11 @@ async fn nodes(client: &Client) -> Vec<Node> {
     client.list::<Node>(&Query::all()).await.map(|list| list.items).unwrap_or_default()
 }
 
+/// The names of the nodes that are not ready.
+pub async fn away_nodes(client: &Client) -> Vec<String> {
+    nodes(client).await.iter().filter(|node| !node.is_ready()).map(|node| node.name().to_owned()).collect()
+}
+
 /// The lines of `why` about the cluster's images that these pods wait for.
 pub async fn explain_waits(client: &Client, pods: &[Pod]) -> Vec<String> {
     if pods.iter().all(|pod| images::failed_pulls(pod).is_empty()) {

@@ -6,8 +6,8 @@ use std::{
 };
 
 use futures_util::future::{BoxFuture, join_all};
-use minipod_cluster_images::{ClusterImage, ImageBlob, ImageVersion};
-use minipod_decisions::cluster_images::KeeperState;
+use minipod_cluster_images::{ClusterImage, ImageBlob, ImageVersion, WANTED_COPIES};
+use minipod_decisions::cluster_images::{KeeperState, settle};
 use tonic::{Code, Status};
 
 use crate::{
@@ -15,11 +15,17 @@ use crate::{
     transfer::{NodeStock, of_node},
 };
 
-/// The number of nodes that are asked for their room. A large cluster has no need to ask all.
+/// The number of nodes that are asked for their room at a time. A large cluster has no need to ask all.
 const ASKED_NODES: usize = 8;
 
 pub(crate) fn total_bytes<'a>(blobs: impl IntoIterator<Item = &'a ImageBlob>) -> u64 {
     blobs.into_iter().map(|blob| blob.bytes).fold(0, u64::saturating_add)
+}
+
+impl NodeStock {
+    fn has_room(&self) -> bool {
+        total_bytes(&self.missing) <= self.room_bytes
+    }
 }
 
 impl ImageKeepers {
@@ -35,17 +41,21 @@ impl ImageKeepers {
         let kept_by = |node: &str| kept.get(node).unwrap_or(&nothing);
         let shared = |node: &str| Reverse(total_bytes(blobs.iter().filter(|blob| kept_by(node).contains(blob))));
         nodes.sort_by_cached_key(|node| (shared(node), is_cordoned(node), total_bytes(kept_by(node))));
-        nodes.truncate(ASKED_NODES);
         let (mut stocks, mut refusal) = (Vec::new(), Status::unavailable("no ready node can keep an image"));
-        for (node, answer) in nodes.iter().zip(join_all(nodes.iter().map(|node| self.stock(node, blobs))).await) {
-            match answer {
-                Ok(stock) => stocks.push(stock),
-                Err(error) => refusal = of_node(node, &error),
+        for asked in nodes.chunks(ASKED_NODES) {
+            for (node, answer) in asked.iter().zip(join_all(asked.iter().map(|node| self.stock(node, blobs))).await) {
+                match answer {
+                    Ok(stock) => stocks.push(stock),
+                    Err(error) => refusal = of_node(node, &error),
+                }
+            }
+            if stocks.iter().filter(|stock| stock.has_room()).count() >= WANTED_COPIES {
+                break;
             }
         }
-        stocks.sort_by_cached_key(|NodeStock { node, missing, room_bytes }| {
-            let bytes = total_bytes(missing);
-            (bytes > *room_bytes, bytes > 0 && is_cordoned(node), bytes, shared(node), Reverse(*room_bytes))
+        stocks.sort_by_cached_key(|stock| {
+            let (node, bytes) = (&stock.node, total_bytes(&stock.missing));
+            (!stock.has_room(), bytes > 0 && is_cordoned(node), bytes, shared(node), Reverse(stock.room_bytes))
         });
         if stocks.is_empty() { Err(refusal) } else { Ok(stocks) }
     }
@@ -54,7 +64,7 @@ impl ImageKeepers {
     /// blobs, each with the reason.
     ///
     /// # Errors
-    /// When the node's disk is full.
+    /// When the node's disk is full or fails.
     pub(crate) async fn gather(
         &self,
         stock: &NodeStock,
@@ -71,7 +81,9 @@ impl ImageKeepers {
             };
             match copied {
                 Ok(()) => {}
-                Err(error) if error.code() == Code::ResourceExhausted => return Err(of_node(&stock.node, &error)),
+                Err(error) if matches!(error.code(), Code::ResourceExhausted | Code::Internal) => {
+                    return Err(of_node(&stock.node, &error));
+                }
                 Err(error) => left.push((blob.clone(), error)),
             }
         }
@@ -92,7 +104,7 @@ impl ImageKeepers {
         let (mut keepers, mut failure) = (Vec::new(), None);
         for stock in stocks {
             // A further copy is not worth the eviction of a node's pods.
-            if total_bytes(&stock.missing) > stock.room_bytes {
+            if !stock.has_room() {
                 failure = Some(Status::resource_exhausted(format!("node {} has no room", stock.node)));
                 continue;
             }
@@ -129,6 +141,9 @@ impl ImageKeepers {
                 stored.map_err(|error| of_node(&stock.node, &error))?;
             }
             self.record_copy(&image.metadata.name, version, &stock.node).await?;
+            // The restore goes on at once, and the controller writes the conditions only after the second copy.
+            let (states, now) = (self.states(), self.registry.now());
+            self.edit(&image.metadata.name, &mut |image| settle(&mut image.status, &states, now)).await?;
             Ok(!stock.missing.is_empty() || !version.nodes.contains(&stock.node))
         })
     }

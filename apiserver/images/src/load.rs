@@ -10,7 +10,7 @@ use futures_util::{StreamExt, future::BoxFuture, stream};
 use minipod_apiserver_write::chain::WriteChain;
 use minipod_cluster_images::{
     ArchiveFile, ClusterImage, DescribedImage, ImageAnswer, ImageBlob, ImageVersion, ImageWork, WANTED_COPIES,
-    is_digest, version_for,
+    is_digest, object_name, version_for,
 };
 use minipod_decisions::cluster_images::{add_load, can_keep, settle};
 use minipod_proto::{
@@ -82,7 +82,7 @@ impl ImageLoad {
             for (name, versions) in &mut loaded {
                 summary.images.extend(self.record(name, versions).await?);
             }
-            self.hand_out(&loaded, &mut summary).await;
+            self.hand_out(loaded, &mut summary).await;
             Ok(summary)
         })
     }
@@ -151,8 +151,8 @@ impl ImageLoad {
         Ok(rows.collect())
     }
 
-    async fn hand_out(&self, loaded: &LoadedVersions, summary: &mut ClusterImageLoadSummary) {
-        let (mut unpacking, mut architectures) = (Vec::new(), BTreeSet::from([String::new()]));
+    async fn hand_out(&self, mut loaded: LoadedVersions, summary: &mut ClusterImageLoadSummary) {
+        let (mut nodes, mut architectures) = (Vec::new(), BTreeSet::from([String::new()]));
         for entry in self.keepers.registry.cache.all(Kind::Node) {
             let Some(node) = entry.object.as_node().filter(|node| node.is_ready()) else { continue };
             let architecture = architecture_of(node);
@@ -160,16 +160,22 @@ impl ImageLoad {
             if !can_keep(node) {
                 summary.older_nodes.push(entry.key.clone());
             } else if !self.start.on_demand {
-                unpacking.push(self.unpack_on(entry.key.clone(), architecture, loaded));
+                nodes.push((entry.key.clone(), architecture));
             }
         }
-        summary.nodes = stream::iter(unpacking).buffered(UNPACKING_NODES).collect().await;
-        for (name, versions) in loaded {
-            if !versions.iter().any(|version| architectures.contains(&version.architecture)) {
+        for (name, versions) in &mut loaded {
+            if versions.iter().any(|version| architectures.contains(&version.architecture)) {
+                // The nodes of other architectures keep the versions of their own loads.
+                let stored = self.keepers.image(&object_name(name)).unwrap_or_default();
+                versions.extend(stored.status.versions.into_iter().filter(|version| version.current));
+            } else {
                 let own: Vec<&str> = versions.iter().map(|version| version.architecture.as_str()).collect();
                 summary.warnings.push(format!("{name} is for {}, and no ready node is", own.join(" and ")));
             }
         }
+        let unpacking =
+            Vec::from_iter(nodes.into_iter().map(|(node, architecture)| self.unpack_on(node, architecture, &loaded)));
+        summary.nodes = stream::iter(unpacking).buffered(UNPACKING_NODES).collect().await;
     }
 
     fn unpack_on<'a>(

@@ -24,6 +24,11 @@ impl ImageKeepers {
         self.images_with("")
     }
 
+    /// The ClusterImage with this object name, from the cache.
+    pub(crate) fn image(&self, name: &str) -> Option<ClusterImage> {
+        ClusterImage::read(&self.registry.cache.get(Kind::ClusterImage, name)?.object)
+    }
+
     /// The images that have this text. Searching is much faster than parsing.
     fn images_with(&self, text: &str) -> Vec<ClusterImage> {
         let mut entries = self.registry.cache.all(Kind::ClusterImage);
@@ -45,6 +50,7 @@ impl ImageKeepers {
     pub(crate) fn holders(&self, digest: &str) -> Vec<String> {
         let versions = self.versions_with(digest);
         let mut holders: Vec<String> = versions.iter().flat_map(ImageVersion::keepers).cloned().collect();
+        holders.retain(|node| self.registry.cache.has(Kind::Node, node));
         holders.sort();
         holders.dedup();
         let is_whole = |node: &String| versions.iter().any(|version| version.nodes.contains(node));

@@ -2,11 +2,11 @@
 
 use futures_util::future::BoxFuture;
 use minipod_apiserver_storage::error::ApiError;
-use minipod_cluster_images::{ClusterImage, ImageVersion};
+use minipod_cluster_images::{ClusterImage, ImageVersion, is_digest};
 use minipod_decisions::{cluster_images::remove_named, users};
 use minipod_proto::{
-    images, templates,
-    v1::{ImageInfo, ImageListSummary},
+    Kind, images, templates,
+    v1::{ImageInfo, ImageListSummary, Pod},
 };
 
 use crate::ImageKeepers;
@@ -29,9 +29,8 @@ impl ImageKeepers {
                 if removed.is_empty() {
                     continue;
                 }
-                if let Some(workload) = self.stopped_user(&image, &left) {
-                    let refusal =
-                        format!("image {} stays, because a stopped workload needs it: {workload}", image.spec.image);
+                if let Some(reason) = self.reason_to_stay(&image, &left) {
+                    let refusal = format!("image {} stays, because {reason}", image.spec.image);
                     summary.nodes.iter_mut().for_each(|node| node.error.clone_from(&refusal));
                     continue;
                 }
@@ -45,12 +44,27 @@ impl ImageKeepers {
         })
     }
 
-    /// A workload that could not wake after this change. No node protects an image that it has not unpacked.
-    fn stopped_user(&self, before: &ClusterImage, after: &ClusterImage) -> Option<String> {
-        let is_lost = |key: &String| !before.named_by(key).is_empty() && after.named_by(key).is_empty();
+    /// Names a user that no node has spoken for. A node knows neither of the images that it has not unpacked, nor that
+    /// the removal of a name also ends its older versions.
+    fn reason_to_stay(&self, before: &ClusterImage, after: &ClusterImage) -> Option<String> {
+        let mut remaining = self.images();
+        remaining.retain(|image| image.metadata.name != after.metadata.name);
+        remaining.push(after.clone());
+        let is_lost = |key: &String| {
+            !before.named_by(key).is_empty() && remaining.iter().all(|image| image.named_by(key).is_empty())
+        };
         let mut workloads = users::sleepers(&*self.registry.cache, "");
         workloads.retain(|workload| templates::may_stop(workload) && images::keys_in(workload).iter().any(is_lost));
-        workloads.first().and_then(|workload| Some(format!("{} {}", workload.kind_of()?, workload.key())))
+        if let Some(workload) = workloads.first() {
+            return Some(format!("a stopped workload needs it: {} {}", workload.kind_of()?, workload.key()));
+        }
+        let runs_lost_digest = |pod: &Pod| {
+            pod.status().phase == "Running"
+                && images::keys_of_spec(pod.spec()).iter().any(|key| is_digest(key) && is_lost(key))
+        };
+        let pods = self.registry.cache.all(Kind::Pod);
+        let user = pods.iter().find(|entry| entry.object.peek().as_pod().is_some_and(runs_lost_digest))?;
+        Some(format!("pod {} runs one of its versions", user.key))
     }
 }
 

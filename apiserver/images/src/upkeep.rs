@@ -65,8 +65,7 @@ impl ImageUpkeep {
     /// without any change.
     pub fn tend<'a>(&'a self, name: &'a str) -> BoxFuture<'a, Result<Option<Duration>, ApiError>> {
         Box::pin(async move {
-            let stored = self.keepers.registry.cache.get(Kind::ClusterImage, name);
-            let image = stored.and_then(|entry| ClusterImage::read(&entry.object)).unwrap_or_default();
+            let image = self.keepers.image(name).unwrap_or_default();
             if image.status.versions.is_empty() {
                 return Ok(None);
             }

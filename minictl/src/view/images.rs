@@ -18,10 +18,12 @@ pub fn short_digest(digest: &str) -> String {
     digest.strip_prefix("sha256:").unwrap_or(digest).chars().take(12).collect()
 }
 
-/// A row for each version. With `nodes`, only for the versions that one of them keeps.
-pub fn copies(images: &[ClusterImage], nodes: &[String]) -> Table {
+/// A row for each version. With `nodes`, only for the versions that one of them keeps. The copies on the nodes in
+/// `away` do not count.
+pub fn copies(images: &[ClusterImage], nodes: &[String], away: &[String]) -> Table {
     let mut table = Table::new(&["IMAGE", "DIGEST", "VERSION", "ARCH", "SIZE", "COPIES", "NODES"]);
     let or_dash = |text: String| if text.is_empty() { "-".to_owned() } else { text };
+    let shown = |node: &String| if away.contains(node) { format!("{node}(away)") } else { node.clone() };
     for image in images {
         let is_wanted =
             |version: &&ImageVersion| nodes.is_empty() || nodes.iter().any(|node| version.nodes.contains(node));
@@ -32,8 +34,8 @@ pub fn copies(images: &[ClusterImage], nodes: &[String]) -> Table {
                 if version.current { "current" } else { "older" }.to_owned(),
                 or_dash(version.architecture.clone()),
                 size(version.bytes()),
-                version.nodes.len().to_string(),
-                or_dash(version.nodes.join(",")),
+                version.nodes.iter().filter(|node| !away.contains(node)).count().to_string(),
+                or_dash(Vec::from_iter(version.nodes.iter().map(shown)).join(",")),
             ]);
         }
     }
@@ -157,6 +159,12 @@ mod tests {
     fn assert_says(sentence: Option<String>, want: &str) {
         let sentence = sentence.unwrap_or_else(|| "nothing".to_owned());
         assert!(sentence.contains(want), "want {want:?}: {sentence}");
+    }
+
+    #[test]
+    fn a_copy_on_a_node_that_is_away_does_not_count() {
+        let table = copies(&[image("a off", "")], &[], &["off".to_owned()]).render(false);
+        assert!(Vec::from_iter(table.split_whitespace()).ends_with(&["1", "a,off(away)"]), "{table}");
     }
 
     #[test]

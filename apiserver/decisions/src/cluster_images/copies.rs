@@ -130,6 +130,9 @@ fn release_spare_keepers(version: &mut ImageVersion, states: &KeeperStates) {
     } else if count(&version.nodes, states, KeeperState::answers) > 0 {
         version.nodes.retain(|node| states.contains_key(node));
         version.damaged_nodes.retain(|node| states.contains_key(node));
+    } else {
+        // The copy of a deleted node must not count, but its machine may join again with the last blobs.
+        version.damaged_nodes.extend(version.nodes.extract_if(.., |node| !states.contains_key(node.as_str())));
     }
 }
 

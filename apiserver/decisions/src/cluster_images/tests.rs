@@ -48,8 +48,9 @@ fn copies_follow_the_nodes() {
         ("xff", "abc", "", "bc", "True True"),
         ("xf", "ab", "", "ab", "True False"),
         ("-ff", "ab", "c", "b", "True False"),
-        ("--f", "ab", "", "ab", "False False"),
-        ("-af", "ab", "", "ab", "False"),
+        ("--f", "ab", "", "/ab", "False False"),
+        ("f-f", "/ab", "ac", "/ab", "False False"),
+        ("-af", "ab", "", "b/a", "False"),
         ("cff", "ab", "", "ab", "True True"),
         ("lff", "ab", "c", "ab", "True True"),
         ("lfl", "ab", "", "ab", "True True"),
@@ -112,6 +113,21 @@ fn a_second_load_repairs_and_forgets_no_copy() {
     let mut status = ClusterImageStatus { versions: vec![kept_by("a/bc")], conditions: Vec::new() };
     add_load(&mut status, &[kept_by("ba")]);
     assert_eq!(status.versions, [ImageVersion { load: 1, current: true, ..kept_by("ab/c") }]);
+}
+
+#[test]
+fn a_rebuilt_image_is_found_by_its_newest_manifests() {
+    let mut image = ClusterImage::new("web:1");
+    let index = |build: usize| format!("sha256:{build:064}");
+    for build in 0..40 {
+        let version = [ImageVersion { manifests: vec![index(build), digest("f")], ..kept_by("a") }];
+        add_load(&mut image.status, &version);
+        let once = image.clone();
+        add_load(&mut image.status, &version);
+        assert_eq!(image, once, "the same archive changes nothing");
+    }
+    let found = [index(8), index(9), index(39), digest("f")].map(|manifest| image.named_by(&manifest).len());
+    assert_eq!((found, image.status.versions[0].load), ([0, 1, 1, 1], 1));
 }
 
 #[test]

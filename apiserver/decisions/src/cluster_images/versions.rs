@@ -7,6 +7,8 @@ use minipod_proto::{images, v1::Object};
 
 /// The length of `sha256:` with its hex digits.
 const DIGEST_BYTES: usize = 71;
+/// Each build of an unchanged image may make another index. A version remembers so many digests, the newest ones.
+const MAX_MANIFESTS: usize = 32;
 
 /// Makes the versions of one load current. Each names the nodes that have its copy. A version replaces the current one
 /// of its architecture, and one without an architecture stands for all.
@@ -42,11 +44,9 @@ fn inherit(new: &mut ImageVersion, old: &ImageVersion) {
         new.nodes.retain(|node| !old.nodes.contains(node));
         new.nodes.splice(..0, old.nodes.iter().cloned());
     }
-    // Each build of an unchanged image may make another index. Only the first ones stay, so that such a load writes
-    // nothing.
-    if !old.manifests.is_empty() {
-        new.manifests.clone_from(&old.manifests);
-    }
+    let earlier = Vec::from_iter(old.manifests.iter().filter(|digest| !new.manifests.contains(digest)).cloned());
+    new.manifests.splice(..0, earlier);
+    new.manifests.drain(..new.manifests.len().saturating_sub(MAX_MANIFESTS));
 }
 
 /// Removes the versions that a user names: all of them by the image's name, and else those of one load by a digest.

@@ -27,15 +27,16 @@ pub struct ListArgs {
 /// Scripts read the table of the nodes on standard output, so the table of the copies follows on standard error.
 pub async fn run(connection: &Connection, options: &ListArgs) -> Result<(), CliError> {
     let (client, nodes) = (&connection.client, &options.nodes);
+    let away = loaded_images::away_nodes(client).await;
     if options.copies {
         let listed = client.list_objects(Kind::ClusterImage, &Query::all()).await?.items;
         let kept = Vec::from_iter(listed.iter().filter_map(ClusterImage::read));
-        print(&images::copies(&kept, nodes).render(true))?;
+        print(&images::copies(&kept, nodes, &away).render(true))?;
         warn_of_unavailable(&kept);
         return Ok(());
     }
     let (unpacked, kept) = tokio::join!(client.list_images(nodes.clone()), loaded_images::visible(client));
-    let copies = images::copies(&kept, nodes);
+    let copies = images::copies(&kept, nodes, &away);
     let printed = print_images(&unpacked?, if copies.is_empty() { NO_IMAGES } else { "no node has unpacked an image" });
     if !copies.is_empty() {
         print_stderr!("\nthe cluster keeps:\n{}", copies.render(true).trim_end());
