@@ -178,7 +178,7 @@ fn import(loading: &Loading, included: YamlNode, document: &mut YamlNode) {
             for (name, entry) in more {
                 match entries.get(&name) {
                     None => drop(entries.insert(name, entry)),
-                    Some(first) if first.means_the_same(&entry) => {}
+                    Some(first) if is_same_entry(&key, first, &entry) => {}
                     Some(first) => {
                         let message = format!(
                             "{} has this name too, want another name; an override file can change an included entry",
@@ -190,6 +190,12 @@ fn import(loading: &Loading, included: YamlNode, document: &mut YamlNode) {
             }
         }
     }
+}
+
+/// The same relative paths mean other files in another directory.
+fn is_same_entry(section: &str, first: &YamlNode, second: &YamlNode) -> bool {
+    let may_have_paths = section == "services" || first.get("file").is_some();
+    first.means_the_same(second) && (!may_have_paths || first.origin.directory == second.origin.directory)
 }
 
 /// Resolves the `extends` of one document.

@@ -97,7 +97,7 @@ impl EnvFile<'_> {
         let message = match self.loading.expand(place, value, &lookup)? {
             Ok(expansion) => {
                 if !expansion.unset.is_empty() {
-                    let message = format!("line {} uses a variable that is not set; {ADVICE}", place.line);
+                    let message = format!("the value uses a variable that is not set; {ADVICE}");
                     self.loading.warn(place, "", message);
                 }
                 return Some(expansion.text);

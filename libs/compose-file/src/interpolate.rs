@@ -32,7 +32,7 @@ fn interpolate_text(loading: &Loading, node: &mut YamlNode, path: &[&str]) {
     match loading.expand(&place, node.text().unwrap_or_default(), &lookup) {
         Some(Ok(expansion)) => {
             for name in expansion.unset {
-                loading.warn(&place, &key, format!("the variable {name} is not set, so it counts as empty"));
+                loading.note_unset(&place, &key, &name);
             }
             node.variable = expansion.variable.map(Into::into);
             node.value = YamlValue::Text(expansion.text);

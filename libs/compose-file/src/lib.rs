@@ -4,7 +4,7 @@
 //! | step | module |
 //! |---|---|
 //! | find the files, `.env` and the name | `find`, `env_file` |
-//! | read each file into a tree with lines | `yaml`, `tree` |
+//! | read each file into a tree with lines | `dialect`, `yaml`, `tree` |
 //! | replace its variables | `interpolate` |
 //! | follow `extends` and `include`, and merge the files | `assemble`, `merge` |
 //! | read the tree into the model, and check it | `read`, `model` |
@@ -15,6 +15,7 @@
 //! text, a key without a value, or an item that a list has twice. It does not look into the values of untyped keys.
 
 mod assemble;
+mod dialect;
 mod env_file;
 mod find;
 mod inputs;
@@ -25,6 +26,8 @@ mod model;
 mod problem;
 mod read;
 mod syntax;
+#[cfg(test)]
+mod tests;
 mod tree;
 mod yaml;
 

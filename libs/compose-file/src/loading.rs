@@ -1,4 +1,4 @@
-//! The state of one load: its inputs, the problems so far, and what is left of its limits.
+//! The state of one load: its inputs, the problems so far, and the use of its limits.
 
 use std::{
     cell::{Cell, RefCell},
@@ -17,8 +17,7 @@ use crate::{
     },
 };
 
-/// The values of all files together. Each copy by an alias or `extends` counts, and so does each port of a range. A
-/// published project with 70 services has about 10,000.
+/// The values of all files together. Each copy by an alias or `extends` counts, and so does each port of a range.
 const MAX_VALUES: usize = 500_000;
 /// The text of all files and values together, counted in the same way.
 const MAX_TEXT_BYTES: usize = 64 << 20;
@@ -43,6 +42,8 @@ pub(crate) struct Loading<'a> {
     pub working_directory: &'a Path,
     errors: RefCell<BTreeSet<ComposeProblem>>,
     warnings: RefCell<BTreeSet<ComposeProblem>>,
+    /// A warning for each use of a variable without a value.
+    unset: RefCell<BTreeSet<ComposeProblem>>,
     /// Likely causes of errors. They appear only if there is an error.
     suspicions: RefCell<BTreeSet<ComposeProblem>>,
     used: Cell<(usize, usize)>,
@@ -50,8 +51,8 @@ pub(crate) struct Loading<'a> {
 
 impl<'a> Loading<'a> {
     pub fn new(inputs: &'a dyn ComposeInputs, working_directory: &'a Path) -> Self {
-        let (errors, warnings, suspicions, used) = Default::default();
-        Self { inputs, working_directory, errors, warnings, suspicions, used }
+        let (errors, warnings, unset, suspicions, used) = Default::default();
+        Self { inputs, working_directory, errors, warnings, unset, suspicions, used }
     }
 
     pub fn error(&self, place: &FilePlace, key: &str, message: impl Into<String>) {
@@ -63,6 +64,10 @@ impl<'a> Loading<'a> {
 
     pub fn warn(&self, place: &FilePlace, key: &str, message: impl Into<String>) {
         add(&self.warnings, place, key, message.into());
+    }
+
+    pub fn note_unset(&self, place: &FilePlace, key: &str, name: &str) {
+        add(&self.unset, place, key, format!("the variable {name} is not set, so it counts as empty"));
     }
 
     pub fn suspect(&self, place: &FilePlace, message: String) {
@@ -158,18 +163,19 @@ impl<'a> Loading<'a> {
         Ok(None)
     }
 
-    /// The result with the warnings, or all errors. A warning with the same words appears once.
+    /// The result with the warnings, or all errors. A variable without a value gets one warning.
     pub fn finish<T>(self, result: Option<T>) -> Result<(T, Vec<ComposeProblem>), ComposeProblems> {
-        let (errors, warnings) = (self.errors.into_inner(), self.warnings.into_inner());
+        let (errors, unset) = (self.errors.into_inner(), self.unset.into_inner());
         if let Some(result) = result.filter(|_| errors.is_empty()) {
-            let mut seen = BTreeSet::new();
-            return Ok((result, warnings.into_iter().filter(|warning| seen.insert(warning.message.clone())).collect()));
+            let (mut warnings, mut seen) = (self.warnings.into_inner(), BTreeSet::new());
+            warnings.extend(unset.into_iter().filter(|warning| seen.insert(warning.message.clone())));
+            return Ok((result, warnings.into_iter().collect()));
         }
         let mut problems: Vec<_> = errors.into_iter().chain(self.suspicions.into_inner()).collect();
         problems.sort();
         // A variable without a value often is the cause of an error in its line.
         for problem in &mut problems {
-            if let Some(warning) = warnings.iter().find(|warning| warning.place == problem.place) {
+            if let Some(warning) = unset.iter().find(|warning| warning.place == problem.place) {
                 problem.message = format!("{} ({})", problem.message, warning.message);
             }
         }

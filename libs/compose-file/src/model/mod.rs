@@ -33,7 +33,7 @@ pub enum LooseValue {
     Text(String),
     /// A list.
     List(Vec<Written<LooseValue>>),
-    /// A map, in the order of the files.
+    /// A map, in the order of files and lines.
     Map(Vec<(String, Written<LooseValue>)>),
 }
 

@@ -25,13 +25,15 @@ pub(super) fn variables(fields: &MapReader, key: &'static str) -> BTreeMap<Strin
         let value = match &field.node.value {
             // The item `- ${OPTIONAL}` with an empty variable.
             YamlValue::Null if name.is_empty() => continue,
-            _ if name.is_empty() => field.fail("want a name before the ="),
+            _ if name.is_empty() || name.ends_with(' ') => {
+                field.fail("want a name before the =, without a space after it")
+            }
             YamlValue::Null => field.variable(name),
             value => {
                 if matches!(value, YamlValue::Number { is_respelled: true, .. }) {
-                    field.warn(format!(
-                        "YAML reads the value of {name} as a number, and changes its spelling; put it in quotes"
-                    ));
+                    field.warn(
+                        "YAML reads this value as a number, and changes its spelling; put it in quotes".to_owned(),
+                    );
                 }
                 field.text().map(|text| field.node.written(text))
             }
@@ -78,9 +80,7 @@ fn values_of_files(
             Ok(text) if file.is_raw => reader.read_raw(&text, &mut values),
             Ok(text) => reader.read(&text, &mut values),
             Err(error) if error.kind() == ErrorKind::NotFound && !file.is_required => {}
-            Err(error) => {
-                drop(file.field.fail::<()>(format!("cannot read {}: {}", file.field.node.shown(), read_fault(&error))))
-            }
+            Err(error) => file.field.report(format!("cannot read {}: {}", file.field.node.shown(), read_fault(&error))),
         }
     }
     values

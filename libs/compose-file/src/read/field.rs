@@ -49,8 +49,12 @@ pub(crate) struct FieldReader<'a> {
 }
 
 impl<'a> FieldReader<'a> {
-    pub fn fail<T>(&self, message: impl Into<String>) -> Option<T> {
+    pub fn report(&self, message: impl Into<String>) {
         self.owner.loading.error(&self.node.place(), &self.key, message);
+    }
+
+    pub fn fail<T>(&self, message: impl Into<String>) -> Option<T> {
+        self.report(message);
         None
     }
 
@@ -155,19 +159,18 @@ impl<'a> FieldReader<'a> {
     pub fn entries(&self) -> Vec<(&'a str, Self)> {
         match &self.node.value {
             YamlValue::Null => Vec::new(),
-            YamlValue::Map(map) => map.iter().map(|(name, node)| (name.as_str(), self.entry(name, node))).collect(),
+            YamlValue::Map(map) => {
+                // A name in a list of names or of `NAME=value` can come from a variable, so the path omits it.
+                let shown = map.iter().map(|(name, node)| (name.as_str(), node, node.variable.is_none()));
+                shown.map(|(name, node, is_shown)| (name, self.entry(if is_shown { name } else { "" }, node))).collect()
+            }
             _ => self.fail("want a map, with lines such as NAME: value").unwrap_or_default(),
         }
     }
 
     fn entry(&self, name: &str, node: &'a YamlNode) -> Self {
-        // The name in a list of `NAME=value` can come from a variable.
-        let is_hidden = node.variable.is_some() && (node.is_null() || node.map().is_some());
-        let key = match (self.key.as_str(), is_hidden) {
-            (key, true) => key.to_owned(),
-            ("", _) => name.to_owned(),
-            (key, _) => format!("{key}.{name}"),
-        };
+        let point = if self.key.is_empty() || name.is_empty() { "" } else { "." };
+        let key = format!("{}{point}{name}", self.key);
         Self { owner: self.owner, node, key, prefix: self.prefix.clone() }
     }
 
@@ -290,8 +293,12 @@ impl<'a> MapReader<'a> {
                     field.owner.keep(&format!("{}{key}", field.prefix), node.loose());
                 }
             } else if key == "x-minipod" {
-                field.entry(key, node).fail::<()>("want this key only in the project, a service or a volume");
-            } else if !key.starts_with("x-") {
+                field.entry(key, node).report("want this key only in the project, a service or a volume");
+            } else if key.starts_with("x-") {
+                if key.len() <= 10 && strsim::osa_distance(&key.to_ascii_lowercase(), "x-minipod") <= 1 {
+                    field.entry(key, node).warn("this key has no effect; did you mean x-minipod?".to_owned());
+                }
+            } else {
                 let known: BTreeSet<&str> = asked.iter().copied().chain(untyped.clone()).collect();
                 let hint = suggestion(key, known.iter().copied()).unwrap_or_else(|| match known.len() {
                     ..=12 => format!(", want one of {}", Vec::from_iter(known).join(", ")),

@@ -36,7 +36,7 @@ pub(super) fn read_build(fields: &MapReader, directory: &Path) -> Option<ImageBu
         pull: fields.is_set("pull"),
     };
     if build.dockerfile.is_some() && build.dockerfile_inline.is_some() {
-        fields.field.fail::<()>("want either dockerfile or dockerfile_inline");
+        fields.field.report("want either dockerfile or dockerfile_inline");
     }
     Some(build)
 }

@@ -15,7 +15,7 @@ pub(super) fn read_networking(fields: &MapReader, service: &mut ComposeService) 
     }
     service.network_mode = fields.text("network_mode");
     match fields.get("network_mode").filter(|_| service.network_mode.is_some()) {
-        Some(mode) if !service.networks.is_empty() => drop(mode.fail::<()>("want either network_mode or networks")),
+        Some(mode) if !service.networks.is_empty() => mode.report("want either network_mode or networks"),
         None if service.networks.is_empty() => {
             let default = Written { place: service.place.clone(), ..Written::default() };
             service.networks.insert("default".to_owned(), default);

@@ -17,6 +17,8 @@ use crate::{
     tree::{YamlNode, YamlValue},
 };
 
+/// The limit of a name in DNS.
+const MAX_NAME_BYTES: usize = 253;
 const UNTYPED_NETWORK_KEYS: &[&str] = &["attachable", "driver_opts", "enable_ipv4", "enable_ipv6", "ipam", "labels"];
 const UNTYPED_CONTENT_KEYS: &[&str] = &["driver", "driver_opts", "labels", "template_driver"];
 
@@ -56,10 +58,11 @@ fn is_default_network(reference: &EntryReference) -> bool {
 fn named_entries<'a>(fields: &MapReader<'a>, section: &'static str) -> Vec<(&'a str, FieldReader<'a>)> {
     let mut entries = fields.entries(section);
     entries.retain(|(name, field)| {
-        let is_valid =
-            !name.is_empty() && name.chars().all(|letter| letter.is_ascii_alphanumeric() || "._-".contains(letter));
+        let is_valid = (1..=MAX_NAME_BYTES).contains(&name.len())
+            && name.chars().all(|letter| letter.is_ascii_alphanumeric() || "._-".contains(letter));
         if !is_valid {
-            let message = format!("found the name {}, want letters, digits, ., _ and -", quoted(name));
+            let message =
+                format!("found the name {}, want at most {MAX_NAME_BYTES} letters, digits, ., _ and -", quoted(name));
             field.owner.loading.error(&field.node.place(), section, message);
         }
         is_valid
@@ -71,7 +74,7 @@ fn read_services(fields: &MapReader, options: &ComposeOptions, project: &mut Com
     let loading = fields.field.owner.loading;
     let entries = named_entries(fields, "services");
     if entries.is_empty() && !loading.has_errors() {
-        fields.field.fail::<()>("found no service, want the key services with at least one");
+        fields.field.report("found no service, want the key services with at least one");
     }
     let profiles = active_profiles(&fields.field, options, &entries);
     let is_active =
@@ -90,7 +93,9 @@ fn read_services(fields: &MapReader, options: &ComposeOptions, project: &mut Com
 
 fn active_profiles(top: &FieldReader, options: &ComposeOptions, services: &[(&str, FieldReader)]) -> BTreeSet<String> {
     let mut profiles: BTreeSet<String> = options.profiles.iter().cloned().collect();
-    if let Some(listed) = top.variable("COMPOSE_PROFILES").filter(|_| profiles.is_empty()) {
+    if profiles.is_empty() {
+        // Without the variable, the profile with the empty name is active. Files use that for a default.
+        let listed = top.variable("COMPOSE_PROFILES").unwrap_or_default();
         profiles.extend(listed.value.split(',').map(|name| name.trim().to_owned()));
     }
     for wanted in &options.services {
@@ -144,7 +149,7 @@ fn name_and_external(fields: &MapReader) -> (Option<Written<String>>, bool) {
     }
     let older = fields.nested("external", |external| external.text("name")).flatten();
     if name.as_ref().zip(older.as_ref()).is_some_and(|(name, older)| name.value != older.value) {
-        fields.field.fail::<()>("name and external.name differ, want only name");
+        fields.field.report("name and external.name differ, want only name");
     }
     (name.or(older), true)
 }
@@ -153,7 +158,7 @@ fn volume(fields: &MapReader) -> Option<ComposeVolume> {
     let (name, external) = name_and_external(fields);
     let (driver, driver_opts, labels) = (fields.text("driver"), fields.pairs("driver_opts"), fields.pairs("labels"));
     if external && (driver.is_some() || !driver_opts.is_empty() || !labels.is_empty()) {
-        fields.field.fail::<()>("an external volume exists already, want no driver, driver_opts or labels");
+        fields.field.report("an external volume exists already, want no driver, driver_opts or labels");
     }
     Some(ComposeVolume {
         place: fields.field.node.place(),

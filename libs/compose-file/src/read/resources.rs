@@ -79,7 +79,7 @@ fn twin<T: PartialEq>(
     let Some(field) = fields.get(key) else { return };
     match (read(&field), &target) {
         (Some(value), Some(other)) if value != other.value => {
-            field.fail::<()>(format!("{service_key} in {} has another value, want only one of them", other.place));
+            field.report(format!("{service_key} in {} has another value, want only one of them", other.place));
         }
         (Some(value), _) => *target = Some(field.node.written(value)),
         (None, _) => {}

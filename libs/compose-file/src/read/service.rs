@@ -2,7 +2,7 @@
 
 use super::{
     environment,
-    field::{FieldReader, MapReader},
+    field::{FieldReader, MapReader, last_of_each},
     image_build::read_build,
     mounts::read_mounts,
     networking::read_networking,
@@ -17,7 +17,8 @@ use crate::{
 /// `is_active` says whether a service with these profiles is active.
 pub(super) fn read_service(fields: &MapReader, is_active: &dyn Fn(&[String]) -> bool) -> ComposeService {
     let node = fields.field.node;
-    let profiles = fields.plain_texts("profiles");
+    let profiles = last_of_each(fields.list("profiles", &FieldReader::text), Clone::clone);
+    let profiles: Vec<String> = profiles.into_iter().map(|profile| profile.value).collect();
     let is_active = is_active(&profiles);
     let mut service = ComposeService {
         place: node.place(),
@@ -69,7 +70,7 @@ pub(super) fn read_service(fields: &MapReader, is_active: &dyn Fn(&[String]) -> 
         && !has_failed
         && node.get("build").or(node.get("provider")).is_none_or(|key| key.is_null())
     {
-        fields.get("image").as_ref().unwrap_or(&fields.field).fail::<()>("want an image, or the key build");
+        fields.get("image").as_ref().unwrap_or(&fields.field).report("want an image, or the key build");
     }
     service.untyped = fields.untyped();
     service
@@ -88,9 +89,8 @@ fn command(field: &FieldReader) -> Option<Vec<String>> {
     let Some(text) = field.node.text() else { return arguments(field) };
     let split = words::split(text).map_or_else(|want| field.fail(format!("want {want}")), Some)?;
     if let Some(operator) = split.ended_at {
-        let key = &field.key;
         field.warn(format!(
-            "no shell runs {key}, so it ends before its first {operator}; write sh -c '...' for a shell"
+            "no shell runs this command, so it ends before its first {operator}; write sh -c '...' for a shell"
         ));
     }
     Some(split.words)
