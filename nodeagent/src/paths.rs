@@ -262,6 +262,18 @@ impl PodPaths {
         self.data.join("shm")
     }
 
+    /// A file that exists when the pod's volumes are ready for uploads of their first content.
+    #[must_use]
+    pub fn takes_uploads(&self) -> PathBuf {
+        self.run.join("takes-uploads")
+    }
+
+    /// The mount point of an image from which a volume gets its first content.
+    #[must_use]
+    pub fn fill_image(&self) -> PathBuf {
+        self.data.join("fill").join("image")
+    }
+
     /// The directory of the pod's hosts, hostname and resolv.conf files.
     #[must_use]
     pub fn etc(&self) -> PathBuf {

@@ -14,6 +14,7 @@ mod copy_debug;
 mod crash;
 mod devices;
 mod files;
+mod fill;
 mod helpers;
 mod hostile;
 mod images;

@@ -75,7 +75,7 @@ pub struct PlannerPod<'a> {
 
 /// Whether a pod must pass [`Claims::for_planner`].
 pub(crate) fn has_storage(pod: &Pod) -> bool {
-    !claims::of_pod(pod).is_empty() || minipod_volume_binding::has_own_storage(pod)
+    !claims::of_pod(pod).is_empty() || minipod_volume_binding::has_own_storage(pod) || volumes::asks_for_fill(pod)
 }
 
 impl Claims {

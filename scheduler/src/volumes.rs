@@ -1,11 +1,12 @@
-//! Finds the nodes on which a pod cannot have its PersistentVolumes, or its `nfs`, `csi` and `ephemeral` volumes.
+//! Finds the nodes on which a pod cannot have its PersistentVolumes, or its `nfs`, `csi` and `ephemeral` volumes, or
+//! the first content of its volumes.
 
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
 
 use minipod_client::cache::Delta;
 use minipod_proto::v1::{Node, PersistentVolumeClaim as Claim, Pod};
-use minipod_proto::{Resource, claims, scheduling};
+use minipod_proto::{Resource, claims, features, fill, scheduling};
 use minipod_volume_binding::{Host, Inventory, SELECTED_FOR, has_own_storage};
 
 use crate::plan::needs::{GROUP, Needs, NodeInfo, Refusals};
@@ -48,6 +49,15 @@ fn could_run(pod: &Pod, node: &Node) -> bool {
     needs.requests.iter().all(has) && scheduling::untolerated(&info.taints, &pod.spec().tolerations).is_none()
 }
 
+/// Whether a pod wants the first content of some volume.
+pub(crate) fn asks_for_fill(pod: &Pod) -> bool {
+    fill::wanted(pod.meta()).is_ok_and(|wanted| !wanted.is_empty())
+}
+
+fn fills_volumes(node: &Node) -> bool {
+    node.status().declared_features.iter().any(|feature| feature == features::FILL_VOLUMES)
+}
+
 impl Volumes {
     pub(crate) fn apply(&mut self, change: Change) {
         self.inventory.set(change.kind, &change.key, change.document.as_ref());
@@ -57,7 +67,8 @@ impl Volumes {
     pub(crate) fn apply_node(&mut self, delta: &Delta<Node>) {
         match delta {
             Delta::Added(node) | Delta::Modified { new: node, .. } => {
-                self.nodes.insert(node.name().to_owned(), Arc::clone(node));
+                let old = self.nodes.insert(node.name().to_owned(), Arc::clone(node));
+                self.has_changed |= old.is_some_and(|old| fills_volumes(&old) != fills_volumes(node));
                 let before = self.hosts.insert(node.name().to_owned(), Host::of(node));
                 self.has_changed |= before.as_ref() != self.hosts.get(node.name());
             }
@@ -96,6 +107,17 @@ impl Volumes {
 
     /// `keys` are the pod's claims. Those that do not exist are left out.
     pub(crate) fn verdict(&self, pod: &Pod, keys: &[String]) -> Verdict {
+        let mut verdict = self.verdict_of_storage(pod, keys);
+        if asks_for_fill(pod) {
+            // An older agent would start the pod with empty volumes, which then can never be filled.
+            let why = "its agent is too old to fill the pod's volumes, and needs an upgrade";
+            let old_nodes = self.nodes.iter().filter(|(_, node)| !fills_volumes(node));
+            verdict.refusals.extend(old_nodes.map(|(name, _)| (name.clone(), why.to_owned())));
+        }
+        verdict
+    }
+
+    fn verdict_of_storage(&self, pod: &Pod, keys: &[String]) -> Verdict {
         let mut own: Vec<&Claim> = self.get(keys).collect();
         if let Err(why) = own.iter().try_for_each(|claim| claims::check_owner(pod, claim)) {
             return Verdict { wait: Some(why), ..Verdict::default() };
@@ -128,5 +150,29 @@ impl Volumes {
 
     fn get<'a>(&'a self, keys: &[String]) -> impl Iterator<Item = &'a Claim> {
         keys.iter().filter_map(|key| self.claims.get(key)).map(Arc::as_ref)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_pod_that_wants_its_volumes_filled_avoids_older_agents() {
+        let mut volumes = Volumes::default();
+        let mut node = Node::default();
+        node.meta_mut().name = "a".into();
+        let refused = |volumes: &Volumes, wanted: &str| {
+            let mut pod = Pod::default();
+            pod.meta_mut().annotations.insert(fill::ANNOTATION.into(), wanted.into());
+            volumes.verdict(&pod, &[]).refusals.len()
+        };
+        let values = [r#"{"data": "Image"}"#, "{}", "of an earlier release"];
+        volumes.apply_node(&Delta::Added(Arc::new(node.clone())));
+        assert_eq!(values.map(|wanted| refused(&volumes, wanted)), [1, 0, 0]);
+        volumes.has_changed = false;
+        node.status_mut().declared_features.push(features::FILL_VOLUMES.into());
+        volumes.apply_node(&Delta::Added(Arc::new(node)));
+        assert_eq!((volumes.has_changed, refused(&volumes, values[0])), (true, 0));
     }
 }

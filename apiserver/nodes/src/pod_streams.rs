@@ -16,10 +16,10 @@ use minipod_apiserver_write::{
 };
 use minipod_identity::User;
 use minipod_proto::{
-    Kind, Resource, releases,
+    Kind, Resource, features, releases,
     v1::{
-        AttachStart, CopyFrame, CopyStart, ExecFrame, ExecStart, LogChunk, LogsRequest, Pod, PortFrame, PortStart,
-        exec_frame, open_stream::Request as RequestKind, tunnel_frame::Frame,
+        AttachStart, CopyFrame, CopyStart, ExecFrame, ExecStart, LogChunk, LogsRequest, Object, Pod, PortFrame,
+        PortStart, exec_frame, open_stream::Request as RequestKind, tunnel_frame::Frame,
     },
 };
 use serde_json::json;
@@ -119,12 +119,38 @@ impl PodStreams {
         mut start: CopyStart,
         input: impl Input<CopyFrame>,
     ) -> Result<Output<CopyFrame>, ApiError> {
-        if start.path.is_empty() {
+        let (pod, node, container) = if !start.volume.is_empty() {
+            start.path = start.volume.clone().into_bytes().into();
+            self.find_for_volume(&start).await?
+        } else if start.path.is_empty() {
             return Err(ApiError::Invalid("start.path: empty; say which file or directory".into()));
-        }
-        let (pod, node, container) = self.find(&start.namespace, &start.pod, &start.container).await?;
+        } else {
+            self.find(&start.namespace, &start.pod, &start.container).await?
+        };
         start.container = container;
         Ok(connect(self.enter(user, &pod, &node, RequestKind::Copy(start), Outputs::all(false)).await?, input))
+    }
+
+    /// As [`Self::find`], for an upload into a volume. The container is the first that mounts the volume, so that
+    /// webhooks and policies see a copy into that container.
+    async fn find_for_volume(&self, start: &CopyStart) -> Result<(Pod, String, String), ApiError> {
+        if !start.upload {
+            return Err(ApiError::Invalid("start.volume: only for uploads; copy out of a container instead".into()));
+        }
+        let (pod, node) = self.find_pod(&start.namespace, &start.pod).await?;
+        let mut containers = pod.spec().containers.iter().chain(&pod.spec().init_containers);
+        let user = containers.find(|container| container.volume_mounts.iter().any(|mount| mount.name == start.volume));
+        let Some(container) = user.map(|container| container.name.clone()) else {
+            let (key, volume) = (pod.key(), start.volume.chars().take(64).collect::<String>());
+            return Err(ApiError::Invalid(format!("start.volume: no container of pod {key} mounts {volume:?}")));
+        };
+        // An older agent would ignore the field, and copy into the container.
+        let stored = self.chain.registry.read(Kind::Node, &node).await?;
+        let status = stored.as_ref().and_then(|entry| Object::as_node(&entry.object)).map(|node| node.status());
+        if !status.is_some_and(|status| status.declared_features.iter().any(|name| name == features::FILL_VOLUMES)) {
+            return Err(ApiError::Precondition(format!("node {node} cannot fill volumes: upgrade its agent")));
+        }
+        Ok((pod, node, container))
     }
 
     /// Reads the log of a container.

@@ -49,6 +49,10 @@ pub struct CopyArgs {
     /// write to them.
     #[arg(long)]
     pub no_preserve: bool,
+    /// Send the first content of a volume to a pod that waits with AwaitingUpload. FROM is a directory here, and TO is
+    /// [NAMESPACE/]POD:VOLUME. A volume that has content keeps it.
+    #[arg(long, conflicts_with_all = ["container", "no_preserve"])]
+    pub volume: bool,
 }
 
 /// One side of a copy.
@@ -113,11 +117,21 @@ fn is_temporary(error: &CliError) -> bool {
 
 async fn copy_once(connection: &Connection, options: &CopyArgs) -> Result<(), CliError> {
     match (&options.from, &options.to) {
+        (Side::Local(from), Side::Remote { namespace, pod, path }) if options.volume => {
+            let namespace = if namespace.is_empty() { &connection.namespace } else { namespace };
+            if !upload_to_volume(&connection.client, namespace, pod, path, from).await? {
+                print_stderr!("nothing was copied: volume {} has its first content already", text::line(path));
+            }
+            Ok(())
+        }
+        _ if options.volume => {
+            Err(CliError::usage("--volume copies from here into a pod", "minictl cp --volume DIRECTORY POD:VOLUME"))
+        }
         (Side::Local(from), Side::Remote { namespace, pod, path }) => {
             let mut start = start(connection, (namespace, pod, path), &options.container).await?;
             (start.upload, start.name) = (true, copy_name(from.as_os_str().as_bytes()).to_vec().into());
             start.fresh = options.no_preserve;
-            upload(&connection.client, from.clone(), start).await
+            upload(&connection.client, from.clone(), start).await.map(drop)
         }
         (Side::Remote { namespace, pod, path }, Side::Local(to)) => {
             let start = start(connection, (namespace, pod, path), &options.container).await?;
@@ -168,26 +182,34 @@ async fn names_workload(connection: &Connection, first: &str, name: &str) -> boo
         && connection.client.get_object(kind, &connection.namespace, name).await.is_ok()
 }
 
-/// Sends a directory's content to a pod that waits for the first content of this volume.
+/// Sends a directory's content to a pod that waits for the first content of this volume, all or nothing. Returns
+/// `false` and changes nothing if the volume has content already.
 pub async fn upload_to_volume(
     client: &Client,
     namespace: &str,
     pod: &str,
     volume: &str,
     dir: &Path,
-) -> Result<(), CliError> {
+) -> Result<bool, CliError> {
     let (namespace, pod, volume) = (namespace.to_owned(), pod.to_owned(), volume.to_owned());
     upload(client, dir.join("."), CopyStart { namespace, pod, volume, upload: true, ..CopyStart::default() }).await
 }
 
-async fn upload(client: &Client, from: PathBuf, start: CopyStart) -> Result<(), CliError> {
+/// Returns whether the other side has taken the files.
+async fn upload(client: &Client, from: PathBuf, start: CopyStart) -> Result<bool, CliError> {
+    // A volume is filled only once, so it must not get a part of the files.
+    let (must_be_whole, mut is_whole) = (!start.volume.is_empty(), true);
     let mut copy = client.copy(start).await?;
-    let Some(sender) = copy.take_sender() else { return Ok(()) };
+    let Some(sender) = copy.take_sender() else { return Ok(true) };
     let (left_sender, mut left) = mpsc::unbounded_channel();
     let reading = tokio::task::spawn_blocking(move || {
         pack(&PathRoot::Process, from.as_os_str().as_bytes(), &mut |frame| match frame {
             // `pack` reports a file that it has left out. The report goes to the user, not to the container.
-            Frame::Left(entry) => left_sender.send(entry).is_ok(),
+            Frame::Left(entry) => {
+                is_whole = false;
+                left_sender.send(entry).is_ok()
+            }
+            Frame::Complete(_) if must_be_whole && !is_whole => false,
             frame => sender.blocking_send(frame),
         })
     });
@@ -196,10 +218,10 @@ async fn upload(client: &Client, from: PathBuf, start: CopyStart) -> Result<(), 
     let (read, done) = tokio::join!(reading, async {
         loop {
             match copy.next().await {
-                Ok(Some(Frame::Done(_))) => return Ok(true),
+                Ok(Some(Frame::Done(is_taken))) => return Ok(Some(is_taken)),
                 Ok(Some(Frame::Left(entry))) => left_out.report(&entry),
                 Ok(Some(_)) => {}
-                Ok(None) => return Ok(false),
+                Ok(None) => return Ok(None),
                 Err(error) => return Err(error),
             }
         }
@@ -208,11 +230,16 @@ async fn upload(client: &Client, from: PathBuf, start: CopyStart) -> Result<(), 
         left_out.report(&entry);
     }
     match (read.map_err(|error| CliError::usage(error.to_string(), "try again"))?, done) {
+        (_, Ok(Some(false))) if must_be_whole => Ok(false),
+        (Err(TransferError::Gone), _) if must_be_whole && left_out.0 > 0 => Err(CliError::FailedWithoutHint(format!(
+            "the volume stays empty, because {} of the entries cannot be sent: remove them or make them readable",
+            left_out.0
+        ))),
         // `Gone` only means that the container's side accepts no more files. The error from that side says why.
         (Err(TransferError::Gone) | Ok(()), Err(error)) => Err(error.into()),
         (Err(error), _) => Err(error.into()),
-        (Ok(()), Ok(true)) => left_out.result(),
-        (Ok(()), Ok(false)) => Err(TransferError::Gone.into()),
+        (Ok(()), Ok(Some(_))) => left_out.result().map(|()| true),
+        (Ok(()), Ok(None)) => Err(TransferError::Gone.into()),
     }
 }
 

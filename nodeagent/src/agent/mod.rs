@@ -19,7 +19,7 @@ use std::time::Duration;
 use minipod_podshim::program::Program;
 use minipod_proto::conditions::of_other_cluster;
 use minipod_proto::features::{
-    CLAIM_DIRECTORIES, CLAIM_WORK, CLUSTER_IMAGES, ENCRYPTION, GATEWAY, GATEWAY_SERVICE, HELPERS,
+    CLAIM_DIRECTORIES, CLAIM_WORK, CLUSTER_IMAGES, ENCRYPTION, FILL_VOLUMES, GATEWAY, GATEWAY_SERVICE, HELPERS,
     INIT_CONTAINER_RESIZE, INSPECTION, PERSISTENT_VOLUMES, POD_LEVEL_RESIZE,
 };
 use tokio::sync::watch;
@@ -218,6 +218,7 @@ impl Agent {
             leases: leases.clone(),
             states: states.clone(),
             start_inputs,
+            fills: Default::default(),
             metrics: Arc::default(),
             lock,
         });
@@ -464,7 +465,7 @@ fn node_settings(config: &Config, mut features: Vec<String>) -> NodeSettings {
     features.extend(
         always
             .into_iter()
-            .chain([POD_LEVEL_RESIZE, INIT_CONTAINER_RESIZE, ENCRYPTION, CLUSTER_IMAGES])
+            .chain([POD_LEVEL_RESIZE, INIT_CONTAINER_RESIZE, ENCRYPTION, CLUSTER_IMAGES, FILL_VOLUMES])
             .map(str::to_owned),
     );
     NodeSettings {

@@ -3,6 +3,7 @@
 
 use std::fs::File;
 use std::path::PathBuf;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 
 use minipod_nodeagent_storage::Mounter;
@@ -98,6 +99,8 @@ pub struct PodHost {
     /// Signals that images were loaded or that ConfigMaps or Secrets have changed. Pods whose start failed then check
     /// whether another attempt makes sense.
     pub start_inputs: watch::Sender<()>,
+    /// Grows when a volume has got its first content.
+    pub fills: AtomicU64,
     /// The agent's metrics.
     pub metrics: Arc<Metrics>,
     /// The file lock that prevents a second agent from managing these pods. Every running step shares this `PodHost`,
@@ -110,6 +113,12 @@ impl PodHost {
     #[must_use]
     pub fn cgroup_root(&self) -> &str {
         &self.supervisors.cgroup_root
+    }
+
+    /// Lets the pods that wait for the first content of a volume look again.
+    pub fn note_filled(&self) {
+        self.fills.fetch_add(1, Ordering::SeqCst);
+        self.start_inputs.send_replace(());
     }
 
     /// The values that the manifest of a pod can refer to. Values that are known only later, such as the pod's IP
@@ -253,6 +262,7 @@ pub(super) mod tests {
             leases: Arc::default(),
             states,
             start_inputs,
+            fills: AtomicU64::default(),
             metrics: Arc::default(),
             lock: File::create(dir.join("agent.lock")).expect("a file"),
             paths,

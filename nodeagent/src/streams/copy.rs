@@ -24,6 +24,7 @@ use super::RunningContainer;
 use super::tunnel::{FRAME_QUEUE, Tunnel, frame};
 use crate::pod::shim::ShimError;
 use crate::security::identity::Identity;
+use crate::volumes::fill::image::{NOBODY, stored_id};
 
 pub(super) async fn copy(
     tunnel: &mut Tunnel,
@@ -74,9 +75,6 @@ async fn process_of(container: &RunningContainer) -> Result<Option<(OwnedFd, Ide
     Ok(Some((root, Identity { uid, gid, groups, root: uid == 0, capabilities: run.capabilities }, run.cwd)))
 }
 
-/// The owner that a container sees for files of users outside of its user namespace, as with the kernel.
-const NOBODY: u32 = 65_534;
-
 /// The container's user and groups as ids of the node. The copying thread stays in the node's user namespace, because a
 /// process with several threads cannot enter another user namespace.
 fn to_node_identity(users: Option<IdRange>, identity: Identity) -> Result<Identity, Status> {
@@ -95,8 +93,8 @@ fn owner_to_container(users: Option<IdRange>, part: Part) -> Part {
 
 /// Converts an entry's owner from the id that the container sees to the node's id. An id outside of the pod's range
 /// becomes `NOBODY`.
-fn owner_to_node(users: Option<IdRange>, part: Part) -> Part {
-    convert_owner(users, part, |users, id| users.outside(id).unwrap_or(users.first.saturating_add(NOBODY)))
+pub(super) fn owner_to_node(users: Option<IdRange>, part: Part) -> Part {
+    convert_owner(users, part, |users, id| stored_id(Some(users), id))
 }
 
 fn convert_owner(users: Option<IdRange>, mut part: Part, convert: fn(IdRange, u32) -> u32) -> Part {
@@ -185,20 +183,29 @@ async fn upload(
 ) -> Result<(), Status> {
     let (sender, mut parts) = mpsc::channel::<Part>(FRAME_QUEUE);
     let policy = if start.fresh { Policy::new_files() } else { Policy::into_container() };
-    let mut outcome = spawn_as_user(identity, move || {
+    let outcome = spawn_as_user(identity, move || {
         let mut unpack = Unpacker::begin(&PathRoot::Container(root), &start.path, &start.name, policy)?;
         while let Some(part) = parts.blocking_recv() {
             // `process` may return the name of a file that the sender left out. It is ignored here, because the sender
             // has reported it to the user.
             unpack.process(owner_to_node(users, part))?;
         }
-        unpack.finish()
+        unpack.finish().map(|()| true)
     })?;
+    receive(tunnel, sender, outcome).await
+}
+
+/// Passes the user's parts to the thread that writes them, and answers with its `outcome`: whether it has taken them.
+pub(super) async fn receive(
+    tunnel: &mut Tunnel,
+    sender: mpsc::Sender<Part>,
+    mut outcome: oneshot::Receiver<Result<bool, Status>>,
+) -> Result<(), Status> {
     loop {
         tokio::select! {
             // Cancel safe: a oneshot channel keeps its value. If the copying thread ends before the user has sent
-            // everything, it has failed, and its error is the reason to report.
-            ended = &mut outcome => return ended.map_err(thread_lost_error)?.and(Err(thread_lost_error(()))),
+            // everything, it has failed or needs no files.
+            ended = &mut outcome => return tunnel.send(part(Part::Done(ended.map_err(thread_lost_error)??))).await,
             // Cancel safe: `message` keeps a partly read frame.
             message = tunnel.incoming.message() => {
                 let gone = || Status::cancelled("the copy was broken off");
@@ -216,6 +223,6 @@ async fn upload(
         }
     }
     drop(sender);
-    outcome.await.map_err(thread_lost_error)??;
-    tunnel.send(part(Part::Done(true))).await
+    let is_taken = outcome.await.map_err(thread_lost_error)??;
+    tunnel.send(part(Part::Done(is_taken))).await
 }

@@ -5,6 +5,7 @@
 mod claim_work;
 mod copy;
 mod exec;
+mod fill;
 mod image_work;
 mod images;
 mod inspect;
@@ -142,6 +143,10 @@ impl Streams {
             Some(Request::Attach(start)) => {
                 let container = self.running(uid, &start.container).await?;
                 exec::attach(tunnel, &container, &start).await
+            }
+            Some(Request::Copy(start)) if start.upload && !start.volume.is_empty() => {
+                let (uid, state) = self.find_pod(uid).await?;
+                fill::upload(tunnel, &self.host, (&uid, &state.pod), &start.volume).await
             }
             Some(Request::Copy(start)) => {
                 let container = self.running(uid, &start.container).await?;

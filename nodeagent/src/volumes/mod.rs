@@ -7,6 +7,7 @@ pub mod backup_snapshot;
 pub mod claims;
 pub mod disk;
 pub mod external;
+pub mod fill;
 pub mod generated;
 mod mounts;
 pub mod nested;
@@ -62,6 +63,14 @@ pub enum VolumeError {
         volume: String,
         /// The reason.
         source: Box<MountError>,
+    },
+    /// A volume has not got its first content.
+    #[error("fill volume {volume:?}")]
+    Fill {
+        /// The volume's name.
+        volume: String,
+        /// The reason.
+        source: io::Error,
     },
     /// A second mount of a volume stays.
     #[error("remove the pod's volumes from /var/lib/kubelet/pods")]

@@ -2,6 +2,7 @@
 
 pub(crate) mod create;
 pub(crate) mod document;
+pub(crate) mod fill;
 pub(crate) mod finalizers;
 pub mod managed_fields;
 pub(crate) mod records;

@@ -9,7 +9,7 @@ use minipod_kube_schema::{
 };
 use minipod_proto::{Kind, problem::Problem, v1::Object, validate};
 
-use super::{finalizers, sleep};
+use super::{fill, finalizers, sleep};
 use crate::{ObjectDraft, Subresource, deployment, facts_of, kind_of, service, strategy_of};
 
 /// Validates a prepared object. `old` is the stored object, if the write is an update. The caller checks a custom
@@ -21,6 +21,7 @@ use crate::{ObjectDraft, Subresource, deployment, facts_of, kind_of, service, st
 pub fn validate(old: Option<&ObjectDraft>, new: &ObjectDraft, subresource: Subresource) -> Result<(), RuleError> {
     validate_with(Rules::All, old, new, subresource)?;
     RuleError::unless_valid(sleep::problems(old, new))?;
+    RuleError::unless_valid(fill::problems(old, new))?;
     RuleError::unless_valid(deployment::release_problems(old, new))?;
     RuleError::unless_valid(service::annotation_problems(old, new))?;
     RuleError::unless_valid(finalizers::problems(old.map(ObjectDraft::maybe_without_text), new.maybe_without_text()))

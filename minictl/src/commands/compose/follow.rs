@@ -169,7 +169,7 @@ impl ProjectWriter<'_> {
     async fn upload(&self, position: usize, pod: String, upload: &PlannedUpload) -> (usize, Result<(), String>) {
         let PlannedUpload { directory, volume } = upload;
         let sent = cp::upload_to_volume(&self.connection.client, self.namespace, &pod, volume, directory).await;
-        (position, sent.map_err(|error| format!("has not got {}: {}", directory.display(), error.sentence())))
+        (position, sent.map(drop).map_err(|error| format!("has not got {}: {}", directory.display(), error.sentence())))
     }
 
     /// The last lines of the container that has made a group fail. Empty if there are none.

@@ -106,6 +106,19 @@ pub enum StepError {
     /// An error with the pod's volumes or directories.
     #[error(transparent)]
     Volume(#[from] VolumeError),
+    /// A volume is empty, and a user has to send its first content.
+    #[error(
+        "volume {volume:?} waits for its first content: run `minictl compose up` again, or send a directory with \
+         `minictl cp --volume DIRECTORY {namespace}/{pod}:{volume}`"
+    )]
+    AwaitsUpload {
+        /// The pod's namespace.
+        namespace: String,
+        /// The pod's name.
+        pod: String,
+        /// The volume's name.
+        volume: String,
+    },
     /// The API server has given no token for the pod's service account.
     #[error(transparent)]
     Token(#[from] TokenError),

@@ -7,6 +7,7 @@ mod directories;
 mod error;
 mod etc_files;
 mod external_volumes;
+mod fill;
 mod helpers;
 mod hooks;
 mod image;
@@ -179,7 +180,11 @@ async fn perform_now(job: Job, step: &Step, devices: Option<Box<Edits>>) -> Resu
             Ok(StepOutput::Shim(shim, events))
         }
         Step::CleanUpShim => blocking(move || Ok(job.host.supervisors.clean_up(&job.uid, &job.paths().run)?)).await,
-        Step::PrepareVolumes => Box::pin(prepare_volumes(job, "")).await.map(StepOutput::Volumes),
+        Step::PrepareVolumes => {
+            let images = Box::pin(prepare_volumes(job.clone(), "")).await?;
+            Box::pin(fill::fill_volumes(&job)).await?;
+            Ok(StepOutput::Volumes(images))
+        }
         Step::CreateSandbox { attempt } => create_sandbox(&job, *attempt).await,
         Step::AttachNetwork { .. } => attach_network(&job).await,
         Step::WriteEtcFiles { .. } => blocking(move || etc_files::write(&job)).await,

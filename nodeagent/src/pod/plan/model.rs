@@ -478,7 +478,7 @@ pub struct ObservedPod {
     /// Whether all volumes of the pod are ready.
     pub volumes: bool,
     /// Why an image of the pod's volumes is missing: the reason of the waiting state in Kubernetes, and the message for
-    /// users. Both are empty if no image is missing.
+    /// users. Both are empty if no image is missing. A wait for an upload into a volume is here too.
     pub volume_image: (String, String),
     /// The number of the newest sandbox for which /etc/hosts, /etc/hostname and /etc/resolv.conf are written.
     pub etc_attempt: u32,

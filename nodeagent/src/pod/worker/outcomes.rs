@@ -6,6 +6,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use minipod_proto::fill::AWAITS_UPLOAD;
 use minipod_proto::node_loss::{SHUTDOWN, is_movable};
 
 use super::Worker;
@@ -21,6 +22,9 @@ use crate::pod::plan::restart_reason::restart_reason;
 use crate::pod::plan::{LEASE_EXPIRED, shutdown};
 use crate::pod::shim::ShimError;
 use crate::volumes::VolumeError;
+
+/// The time between two looks at a volume that waits for an upload.
+const UPLOAD_CHECK_MS: u64 = 10_000;
 
 /// Numbers of consecutive failures, from which the delays before the next attempts follow.
 #[derive(Default)]
@@ -72,6 +76,7 @@ impl Worker {
                 self.apply_output(&step, output);
             }
             Err(StepError::GivenUp) => {}
+            Err(wait @ StepError::AwaitsUpload { .. }) => self.await_upload(wait.to_string()),
             Err(error) => self.handle_failure(step, &error),
         }
     }
@@ -238,6 +243,15 @@ impl Worker {
                 ended.restart = resumes || ended.reason == LEASE_EXPIRED;
             }
         }
+    }
+
+    /// An upload to this node ends the wait at once. The timer is for a volume that another node fills.
+    fn await_upload(&mut self, message: String) {
+        if self.observed.volume_image.1 != message {
+            self.pod_event(Severity::Normal, AWAITS_UPLOAD, message.clone());
+        }
+        self.observed.volume_image = (AWAITS_UPLOAD.to_owned(), message);
+        self.observed.blocked.insert(Step::PrepareVolumes, boot_ms() + UPLOAD_CHECK_MS);
     }
 
     /// Records a failed step, reports it as an event, and sets the time of the next attempt.

@@ -4,6 +4,9 @@
 //! After a failure the worker waits for the back-off. If the inputs have changed since the attempt began, the worker
 //! tries again at once.
 
+use std::sync::atomic::Ordering;
+
+use minipod_proto::fill::{AWAITS_UPLOAD, FillSource};
 use minipod_proto::references::Reference;
 use minipod_proto::v1::PodSpec;
 
@@ -12,6 +15,7 @@ use crate::api::sources::KnownObjects;
 use crate::image::Digest;
 use crate::image::cluster::NamedVersion;
 use crate::pod::plan::model::{Image, Step};
+use crate::volumes::fill::{volumes_to_fill, whole_mounts};
 
 /// The inputs of one attempt to start a container or to create the pod's volumes.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -26,6 +30,8 @@ pub(super) struct RetryInputs {
     credentials: KnownObjects,
     /// The generation of the node's devices, if the container needs some.
     devices: Option<u64>,
+    /// The number of volumes that the node has filled.
+    fills: u64,
 }
 
 impl RetryInputs {
@@ -36,7 +42,8 @@ impl RetryInputs {
             "ErrImagePull" | "ImagePullBackOff" | "ErrImageNeverPull" => {
                 self.images != now.images || self.versions != now.versions || self.credentials != now.credentials
             }
-            _ => self != now,
+            AWAITS_UPLOAD => self.fills != now.fills,
+            _ => *self != Self { fills: self.fills, ..now.clone() },
         }
     }
 }
@@ -74,6 +81,7 @@ impl Worker {
                 .volumes
                 .iter()
                 .filter_map(|volume| Some(volume.image.as_ref()?.reference.clone()))
+                .chain(self.images_that_fill())
                 .collect(),
             name => vec![self.image_of(name)],
         };
@@ -84,7 +92,16 @@ impl Worker {
         let sources = self.host.sources.of_pod(&self.pod);
         let mut credentials = sources.clone();
         credentials.retain(|reference, _| is_pull_secret(self.pod.spec(), reference));
-        RetryInputs { images, versions, sources, credentials, devices }
+        RetryInputs { images, versions, sources, credentials, devices, fills: self.host.fills.load(Ordering::SeqCst) }
+    }
+
+    /// The images from which the pod's volumes get their first content.
+    fn images_that_fill(&self) -> Vec<String> {
+        let volumes = volumes_to_fill(&self.pod, FillSource::Image).into_iter();
+        volumes
+            .flat_map(|volume| whole_mounts(&self.pod, &volume.name))
+            .map(|(container, _)| container.image.clone())
+            .collect()
     }
 
     /// Ends the back-off of failed attempts whose inputs have changed.
