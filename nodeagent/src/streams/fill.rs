@@ -38,7 +38,7 @@ pub(super) async fn upload(
     let group = fs_group(pod).map(|group| stored_id(users, group));
     let (sender, mut parts) = mpsc::channel::<Part>(FRAME_QUEUE);
     let (dir, stop) = (paths.volume(name), Arc::new(AtomicBool::new(false)));
-    let fill = {
+    let mut fill = {
         let stop = Arc::clone(&stop);
         move || {
             let Some(empty) = EmptyVolume::open(&dir, group, &stop)? else { return Ok(false) };

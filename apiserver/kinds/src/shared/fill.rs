@@ -39,10 +39,10 @@ fn of_pod(pod: &Pod, prefix: &str) -> Vec<Problem> {
     let path = format!("{prefix}metadata.annotations[{ANNOTATION}]");
     match fill::wanted(pod.meta()) {
         Err(why) => vec![Problem::found(path, text, why)],
-        Ok(wanted) => {
-            let problem = |(name, source)| Some(Problem::found(&path, &name, lack(pod, &name, source)?));
-            wanted.into_iter().filter_map(problem).collect()
-        }
+        Ok(wanted) => wanted
+            .iter()
+            .filter_map(|(name, source)| Some(Problem::found(&path, name, lack(pod, name, *source)?)))
+            .collect(),
     }
 }
 
