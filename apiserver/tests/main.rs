@@ -18,6 +18,7 @@ mod evictions;
 mod gateway;
 mod gathering;
 mod identity;
+mod last_lines;
 mod leases;
 mod ledgers;
 mod process;

@@ -22,7 +22,7 @@ const LINES: i64 = 20;
 const KEPT_BYTES: usize = 8 << 10;
 const READ_BYTES: i64 = 1 << 20;
 /// The way back waits for the node, so a node that hangs must not hold it.
-const PATIENCE: Duration = Duration::from_secs(2);
+const PATIENCE: Duration = Duration::from_secs(5);
 
 /// The pod that the verdict of a Deployment blames.
 pub fn failed_pod_of(deployment: &ObjectMeta) -> Option<FailedPod> {
@@ -37,12 +37,12 @@ pub async fn keep(registry: &Registry, tunnels: &Tunnels, namespace: &str, pod: 
     let key = format!("{namespace}/{}", pod.name);
     if registry.cache.has(Kind::Pod, &key) && stored(registry, &key).await?.is_none() {
         let lines = of_node(registry, tunnels, &key, &pod.container).await;
-        registry.storage.put(vec![KeyWrite::Put(format!("{KEY_PREFIX}{key}").into_bytes(), lines)]).await?;
+        registry.storage.put_confidential(&format!("{KEY_PREFIX}{key}"), lines).await?;
     }
     Ok(())
 }
 
-/// The lines of a pod that a Deployment blames. They come from its node until they are stored.
+/// The lines of a pod that a Deployment blames. They come from its node while none are stored.
 pub(crate) async fn read(
     registry: &Registry,
     tunnels: &Tunnels,
@@ -52,10 +52,15 @@ pub(crate) async fn read(
     let key = keys::object_key(Kind::Pod, namespace, pod)?;
     registry.catch_up().await?;
     let blamed = find_blamed(registry, &key).ok_or_else(|| ApiError::NotFound { kind: Kind::Pod, key: key.clone() })?;
-    Ok(match stored(registry, &key).await? {
-        Some(lines) => lines.into(),
-        None => of_node(registry, tunnels, &key, &blamed.container).await.into(),
-    })
+    let mut lines = stored(registry, &key).await?.unwrap_or_default();
+    if lines.is_empty() {
+        lines = of_node(registry, tunnels, &key, &blamed.container).await;
+    }
+    // The way back may have stored the lines and deleted the pod meanwhile.
+    if lines.is_empty() {
+        lines = stored(registry, &key).await?.unwrap_or_default();
+    }
+    Ok(lines.into())
 }
 
 /// Deletes the lines of the pods that no Deployment blames any more.
@@ -64,8 +69,10 @@ pub(crate) async fn read(
 /// When the store fails. The next call deletes these lines too.
 pub async fn delete_unused(registry: &Registry) -> Result<(), ApiError> {
     let (items, _) = registry.storage.all(KEY_PREFIX, 0).await?;
-    // A verdict is older than its lines.
-    registry.catch_up().await?;
+    if !items.is_empty() {
+        // A verdict is older than its lines.
+        registry.catch_up().await?;
+    }
     for item in items {
         let key = String::from_utf8_lossy(item.key.get(KEY_PREFIX.len()..).unwrap_or_default()).into_owned();
         if find_blamed(registry, &key).is_none() {
@@ -83,7 +90,7 @@ fn find_blamed(registry: &Registry, key: &str) -> Option<FailedPod> {
 }
 
 async fn stored(registry: &Registry, key: &str) -> Result<Option<Vec<u8>>, ApiError> {
-    Ok(registry.storage.get(format!("{KEY_PREFIX}{key}")).await?.0.map(|item| item.value))
+    Ok(registry.storage.get_confidential(&format!("{KEY_PREFIX}{key}")).await?)
 }
 
 /// Empty if the container has not run, or if its node does not answer.

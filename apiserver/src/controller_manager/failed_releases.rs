@@ -25,12 +25,17 @@ impl Controllers {
         let deployment = before.filter(|object| object.kind_of() == Some(Kind::Deployment));
         let Some(pod) = deployment.and_then(|object| last_lines::failed_pod_of(object.meta())) else { return };
         if after.and_then(|object| last_lines::failed_pod_of(object.meta())) != Some(pod) {
-            let registry = Arc::clone(&self.chain.registry);
-            tokio::spawn(async move {
-                if let Err(error) = last_lines::delete_unused(&registry).await {
-                    tracing::debug!(%error, "cannot delete the last lines of a failed release");
-                }
-            });
+            self.delete_unused_last_lines();
         }
+    }
+
+    /// Also runs when this server may have missed the end of a verdict.
+    pub(super) fn delete_unused_last_lines(&self) {
+        let registry = Arc::clone(&self.chain.registry);
+        tokio::spawn(async move {
+            if let Err(error) = last_lines::delete_unused(&registry).await {
+                tracing::debug!(%error, "cannot delete the last lines of a failed release");
+            }
+        });
     }
 }

@@ -245,6 +245,7 @@ impl Controller for Controllers {
 
     fn after_relist(&self, listed: &mut Vec<Arc<CachedObject>>, _: &mut TaskQueue<ControllerTask>) {
         *lock(&self.triggers) = Triggers::default();
+        self.delete_unused_last_lines();
         listed.retain(|entry| has_own_task(entry));
     }
 

@@ -129,6 +129,28 @@ impl Storage {
         Ok(())
     }
 
+    /// Stores a value that may quote a Secret, encrypted as Secrets are. A rotation does not write it again.
+    ///
+    /// # Errors
+    /// [`StoreError::NoKey`] if this server lacks the key, and when the store fails.
+    pub async fn put_confidential(&self, store_key: &str, mut value: Vec<u8>) -> Result<(), StoreError> {
+        if let (Some(key), _) = self.key_for_writes().await? {
+            value = key.encrypt(store_key.as_bytes(), &value).map_err(refused)?;
+        }
+        self.put(vec![KeyWrite::Put(store_key.into(), value)]).await.map(drop)
+    }
+
+    /// Reads a value of [`Storage::put_confidential`]. It is empty if this server lacks the key.
+    ///
+    /// # Errors
+    /// When the store cannot be read.
+    pub async fn get_confidential(&self, store_key: &str) -> Result<Option<Vec<u8>>, StoreError> {
+        Ok(self.get(store_key).await?.0.map(|item| match is_encrypted(&item.value) {
+            true => self.keys.borrow().decrypt(&item.key, &item.value).unwrap_or_default(),
+            false => item.value,
+        }))
+    }
+
     async fn key_for_writes(&self) -> Result<(Option<Key>, Guard), StoreError> {
         let begun = Instant::now();
         loop {

@@ -10,7 +10,7 @@ use minipod_proto::{
 };
 
 use crate::{
-    ClusterView, PlanContext, pods,
+    ClusterView, PlanContext, needed_config, pods,
     release_judge::{EXITS_OF_A_START, LACKS_IMAGE, seconds_to_fail},
 };
 
@@ -28,7 +28,7 @@ pub(super) enum PodStage {
     Starting,
     AwaitsUpload,
     LacksImage,
-    /// A container names a ConfigMap, a Secret or a key that does not exist.
+    /// The pod names a ConfigMap, a Secret or a key that does not exist.
     Misconfigured,
     /// A container has ended more often than it may.
     Crashed,
@@ -67,16 +67,21 @@ impl<'a> ObservedPod<'a> {
         let created = pod.metadata.as_ref().and_then(|meta| meta.creation_timestamp);
         let times = [created, ready.and_then(|ready| ready.last_transition_time), Some(node_since)];
         let since_ms = times.into_iter().flatten().filter(|time| !context.is_ahead(*time)).map(|time| time.unix_ms());
-        let (stage, container, why) = stage_of(pod, allowed_exits)?;
+        let (mut stage, container, mut why) = stage_of(pod, allowed_exits)?;
+        // If a volume lacks its source, the node says so only in an event.
+        if stage == PodStage::Starting
+            && pod.node_name().is_some()
+            && !containers(pod).any(|(_, status)| has_begun(status))
+            && let Some(lack) = needed_config::missing(pod, context.view)
+        {
+            (stage, why) = (PodStage::Misconfigured, lack);
+        }
         Some(ObservedPod { pod, stage, container, why, since_ms: since_ms.max().unwrap_or(0) })
     }
 
     /// Whether a process of the pod's revision has shown the fault. Otherwise the pod could not start.
     pub fn has_run(&self) -> bool {
-        let has_begun = |status: &ContainerStatus| {
-            status.name == self.container && (started_at(status).is_some() || ends(status).next().is_some())
-        };
-        containers(self.pod).any(|(_, status)| has_begun(status))
+        containers(self.pod).any(|(_, status)| status.name == self.container && has_begun(status))
     }
 
     /// The most exits of one container.
@@ -130,6 +135,10 @@ fn is_init(pod: &Pod, container: &Container) -> bool {
 
 fn started_at(status: &ContainerStatus) -> Option<Time> {
     Some(status.state.as_ref()?.running.as_ref()?.started_at.unwrap_or_default())
+}
+
+fn has_begun(status: &ContainerStatus) -> bool {
+    started_at(status).is_some() || ends(status).next().is_some()
 }
 
 /// The known ends of a container, the newest first.
@@ -199,11 +208,12 @@ fn stage_of_container<'a>(
 ) -> Option<(PodStage, &'a str, String)> {
     let name = spec.name.as_str();
     if let Some(started) = started_at(status) {
-        // Both times are from the node's clock.
-        let unready_since = pod.condition("Ready").and_then(|ready| ready.last_transition_time);
+        // All times are from the node's clock. Its first report may come after the start, and dates both conditions.
+        let changed_s = |condition: &str| Some(pod.condition(condition)?.last_transition_time?.seconds);
+        let was_ready = changed_s("Ready") > changed_s("Initialized").max(Some(started.seconds));
         return Some(if is_init(pod, spec) {
             (PodStage::Starting, name, format!("init container {name} still runs"))
-        } else if unready_since.is_some_and(|since| since.seconds > started.seconds) {
+        } else if was_ready {
             (PodStage::NoLongerReady, name, format!("container {name} has begun to fail its readiness probe"))
         } else {
             (PodStage::Starting, name, format!("container {name} has not passed its probes"))

@@ -21,6 +21,13 @@ fn kinds() -> Vec<(String, &'static str, i64)> {
         (probed("leaks"), "container c was killed for lack of memory", 4),
         (probed("absent"), "container c cannot get its image: ImagePullBackOff", 1),
         (probed("misconfigured"), "container c cannot start: CreateContainerConfigError", 30),
+        (
+            "containers: [{name: c, image: unmounted, volumeMounts: [{name: v, mountPath: /v}]}], \
+             volumes: [{name: v, configMap: {name: absent}}]"
+                .to_owned(),
+            "the ConfigMap absent does not exist",
+            33,
+        ),
         (probed("forbidden"), "refuses its pods: denied by a policy", 50),
         (probed("good-but-over-quota"), "refuses its pods: exceeded quota", 60),
         (probed("unwanted-set"), "refuses its pods: no such ReplicaSet", 60),
@@ -157,6 +164,7 @@ fn a_good_release_takes_only_the_time_of_its_watches() {
     for (annotations, container, seconds) in [
         ("", "image: good-2".to_owned(), 3 * 5),
         ("", format!("image: good-2, {READINESS}"), 3 * 7),
+        ("", format!("image: good-but-reported-late, {READINESS}"), 3 * (2 + 7)),
         ("", format!("image: good-2, {LIVENESS}"), 3 * (13 + 3)),
         ("minipod.dev/release-watch: 1s", "image: good-2".to_owned(), 3),
         // The watch is longer than the deadline.

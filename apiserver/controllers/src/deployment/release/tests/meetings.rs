@@ -6,7 +6,7 @@ use minipod_proto::{
     sleep::Depth,
 };
 
-use super::world::{DEADLINE_S, GUARD, READINESS, World, kubectl_succeeds, verdict_in};
+use super::world::{CONFIG_MAP, DEADLINE_S, GUARD, READINESS, World, kubectl_succeeds, verdict_in};
 use crate::sleep::tests::{SERVICE, rest};
 
 const RECREATE: &str = "replicas: 1, strategy: {type: Recreate}";
@@ -184,15 +184,28 @@ fn the_guard_comes_and_goes_without_a_new_pod() {
 
 #[test]
 fn a_workload_sleeps_only_while_it_is_released() {
-    for (depth, asleep) in [(Depth::Stop, "Stopped"), (Depth::Freeze, "Frozen")] {
+    for (depth, asleep, changes_source) in
+        [(Depth::Stop, "Stopped", false), (Depth::Stop, "Stopped", true), (Depth::Freeze, "Frozen", false)]
+    {
         let sleep =
             format!("minipod.dev/sleep-after: 1m, minipod.dev/sleep-depth: {depth:?}, minipod.dev/enforced: 'true'");
-        let mut world = World::beside(SERVICE, &format!("{GUARD}, {sleep}"), "replicas: 2", "image: good");
+        let others = format!("{SERVICE}\n---\n{CONFIG_MAP}");
+        let container = "image: good, envFrom: [{configMapRef: {name: settings}}]";
+        let mut world = World::beside(&others, &format!("{GUARD}, {sleep}"), "replicas: 2", container);
         world.run_until(Released);
         rest(&mut world.cluster, depth).pass(3);
         assert_eq!(world.condition("Sleeping")["reason"], asleep);
         assert_eq!((world.verdict().phase, kubectl_succeeds(&world.cluster)), (Released, Some(true)));
-        world.release("exits").run_until(RolledBack);
+        if changes_source {
+            world.cluster.patch("ConfigMap settings", "data: {acts: exits}");
+        } else {
+            world.release("exits");
+        }
+        world.run_until(RolledBack);
+        assert!(
+            world.run(3).pods().iter().all(|pod| pod.condition_true("Ready")),
+            "they have woken with the old content"
+        );
         rest(&mut world.cluster, depth).pass(3);
         assert_eq!(
             (world.images().as_str(), &world.condition("Sleeping")["reason"]),

@@ -16,7 +16,7 @@ pub const READINESS: &str = "readinessProbe: {exec: {command: [a]}, periodSecond
 pub const DEADLINE_S: i64 = 40;
 const NODES: &str = "kind: Node\nmetadata: {name: one}\nstatus: {conditions: [{type: Ready, status: 'True'}]}\n---\n\
     kind: Node\nmetadata: {name: two}\nstatus: {conditions: [{type: Ready, status: 'True'}]}";
-const CONFIG_MAP: &str = "kind: ConfigMap\nmetadata: {name: settings}\ndata: {acts: good}";
+pub const CONFIG_MAP: &str = "kind: ConfigMap\nmetadata: {name: settings}\ndata: {acts: good}";
 
 pub struct World {
     pub cluster: Cluster,
@@ -174,7 +174,10 @@ fn status_of(behaviour: &str, pod: &Pod, start: Time, now: Time) -> Json {
         ("absent", _) => waits("ImagePullBackOff"),
         ("misconfigured", _) => waits("CreateContainerConfigError"),
         ("awaits-upload", ..100) => waits("AwaitingUpload"),
-        ("awaits-upload", ..102) => waits("ContainerCreating"),
+        ("awaits-upload", ..102) | ("unmounted", _) => waits("ContainerCreating"),
+        ("good-but-reported-late", ..2) => {
+            json!({"name": "c", "state": {"running": {"startedAt": start.plus_seconds(-1)}}})
+        }
         ("bad-init", _) => {
             inits.push(crashed("init", "Error", 1, restarts(0)));
             waits("PodInitializing")
@@ -198,7 +201,8 @@ fn status_of(behaviour: &str, pod: &Pod, start: Time, now: Time) -> Json {
     let same = pod.condition("Ready").filter(|ready| ready.status == status);
     let since = same.and_then(|ready| ready.last_transition_time).unwrap_or(now);
     json!({"phase": "Running", "containerStatuses": [container], "initContainerStatuses": inits,
-        "conditions": [{"type": "Ready", "status": status, "lastTransitionTime": since}]})
+        "conditions": [{"type": "Ready", "status": status, "lastTransitionTime": since},
+            {"type": "Initialized", "status": "True", "lastTransitionTime": start}]})
 }
 
 pub fn verdict_in(cluster: &Cluster) -> Option<ReleaseVerdict> {
