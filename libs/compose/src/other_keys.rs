@@ -113,7 +113,13 @@ pub(crate) fn of_service(member: &PodMember, pod: &mut PodDraft, findings: &mut 
         }
     }
     let other_action = service.deploy.update_failure_action.as_ref().filter(|action| action.value != "rollback");
-    let typed: [(&str, Option<&FilePlace>, &str); 4] = [
+    let with_platforms = service.build.as_ref().filter(|build| !build.value.platforms.is_empty());
+    let typed: [(&str, Option<&FilePlace>, &str); 5] = [
+        (
+            "build.platforms",
+            with_platforms.map(|build| &build.place),
+            "`up` builds for `platform`, or else for the nodes",
+        ),
         ("labels", service.labels.values().next().map(|label| &label.place), LABELS),
         (
             "ulimits",

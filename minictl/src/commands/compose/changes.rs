@@ -174,7 +174,7 @@ pub fn find_same<'a>(among: impl IntoIterator<Item = &'a Object>, object: &Objec
     among.into_iter().find(|other| other.meta().name == object.meta().name && other.kind_of() == object.kind_of())
 }
 
-fn claims_of(workload: &Object) -> BTreeSet<String> {
+pub fn claims_of(workload: &Object) -> BTreeSet<String> {
     let pod = templates::pod_of(workload);
     pod.iter().flat_map(claims::of_pod).map(str::to_owned).collect()
 }

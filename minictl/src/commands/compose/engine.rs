@@ -22,6 +22,38 @@ struct InspectedImage {
     id: String,
     repo_tags: Option<Vec<String>>,
     repo_digests: Option<Vec<String>>,
+    architecture: Option<String>,
+    identity: Option<InspectedIdentity>,
+}
+
+/// The origin of an image in Docker's containerd store. Only newer versions of Docker print it.
+#[derive(Deserialize)]
+#[serde(rename_all = "PascalCase")]
+struct InspectedIdentity {
+    pull: Option<Vec<InspectedPull>>,
+}
+
+#[derive(Deserialize)]
+#[serde(rename_all = "PascalCase")]
+struct InspectedPull {
+    repository: Option<String>,
+}
+
+impl InspectedImage {
+    fn is_in_registry_as(&self, name: &str) -> bool {
+        let is_own = |source: &String| repository(source) == repository(name) && !source.starts_with(PODMAN_PREFIX);
+        match &self.identity {
+            Some(identity) => identity.pull.iter().flatten().filter_map(|pull| pull.repository.as_ref()).any(is_own),
+            // podman and the containerd store list a digest for their own builds too.
+            None => self.repo_digests.iter().flatten().any(is_own),
+        }
+    }
+}
+
+/// A reference without its tag and its digest.
+fn repository(reference: &str) -> String {
+    let name = reference.split_once('@').map_or(reference, |(name, _)| name);
+    images::key(name.rsplit_once(':').filter(|(_, tag)| !tag.contains('/')).map_or(name, |(repository, _)| repository))
 }
 
 /// An image of the engine.
@@ -31,8 +63,10 @@ pub struct EngineImage {
     pub name: String,
     /// `sha256:` and the engine's id.
     pub digest: String,
-    /// Whether the engine has pulled it from a registry, or pushed it to one.
+    /// Whether the engine has pulled it under this name, or pushed it.
     pub is_in_registry: bool,
+    /// Such as `amd64`.
+    pub architecture: Option<String>,
 }
 
 /// The program docker or podman.
@@ -98,9 +132,12 @@ pub fn find_inspected(output: &[u8], names: &[&str]) -> Vec<Option<EngineImage>>
     let with_name = |name: String| {
         let has_name = |tag: &String| images::key(tag) == images::key(&name);
         let image = inspected.iter().find(|image| image.repo_tags.iter().flatten().any(has_name))?;
-        // podman lists a digest for its own builds too.
-        let is_in_registry = image.repo_digests.iter().flatten().any(|digest| !digest.starts_with(PODMAN_PREFIX));
-        Some(EngineImage { name, digest: format!("sha256:{}", image.id.trim_start_matches("sha256:")), is_in_registry })
+        Some(EngineImage {
+            digest: format!("sha256:{}", image.id.trim_start_matches("sha256:")),
+            is_in_registry: image.is_in_registry_as(&name),
+            architecture: image.architecture.clone(),
+            name,
+        })
     };
     names
         .iter()

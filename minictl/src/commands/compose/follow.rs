@@ -10,7 +10,7 @@ use minipod_compose::PlannedUpload;
 use minipod_proto::v1::{LogsRequest, Object};
 use minipod_proto::{Kind, Resource};
 use tokio::sync::watch;
-use tokio::time::sleep_until;
+use tokio::time::{Instant, sleep, sleep_until};
 
 use super::changes::{ServiceGroup, find_same, needs_new_service};
 use super::stages::{self, AppliedGroup, GroupStage, WatchedProject};
@@ -27,6 +27,8 @@ use crate::{objects, releases};
 
 /// The number of lines of a failed container's log that `up` shows.
 const LAST_LINES: i64 = 20;
+/// The longest pause between two looks at the groups. A group can miss its deadline while no object changes.
+const LONGEST_PAUSE: Duration = Duration::from_secs(1);
 
 /// Writes the objects of one `up`.
 pub struct ProjectWriter<'a> {
@@ -60,7 +62,7 @@ impl ProjectWriter<'_> {
         Ok(applied)
     }
 
-    async fn apply_group(&self, group: &ServiceGroup<'_>) -> Result<AppliedGroup, CliError> {
+    async fn apply_group(&self, group: &ServiceGroup<'_>, project: &WatchedProject) -> Result<AppliedGroup, CliError> {
         let (mut needs, mut has_new_sources) = (Vec::new(), false);
         for object in &group.needs {
             let applied = self.apply(object).await?;
@@ -72,7 +74,7 @@ impl ProjectWriter<'_> {
         let is_same = !has_new_sources && !applied.has_changed() && group.workload.kind_of() == Some(Kind::Deployment);
         let mut workload = applied.object;
         // The cause of a failure may lie outside of the file, so the same release gets another try.
-        if is_same && (self.is_forced || release::failure(&workload).is_some()) {
+        if is_same && (self.is_forced || project.has_failed(&workload)) {
             let (name, patch) = (&workload.meta().name, rollout::restart_patch(Kind::Deployment));
             let patch = serde_json::json!({"spec": patch}).to_string();
             workload = self.connection.client.patch_object(Kind::Deployment, self.namespace, name, &patch).await?;
@@ -118,7 +120,7 @@ impl ProjectWriter<'_> {
         let _ = watched.wait_for(is_listed).await;
         let mut board =
             StageBoard { groups, stages: vec![GroupStage::Due; groups.len()], line: ProgressLine::default() };
-        let mut applied: Vec<Option<AppliedGroup>> = groups.iter().map(|_| None).collect();
+        let mut applied: Vec<Option<(AppliedGroup, Instant)>> = groups.iter().map(|_| None).collect();
         let (mut uploads, mut uploaded) = (FuturesUnordered::new(), BTreeSet::new());
         let mut deadline = waiting::deadline(self.timeout);
         loop {
@@ -127,7 +129,7 @@ impl ProjectWriter<'_> {
             for (position, group) in groups.iter().enumerate() {
                 let stage = match &applied[position] {
                     _ if board.stages[position].is_final() => continue,
-                    Some(applied) => stages::after_apply(applied, &project),
+                    Some((applied, since)) => stages::after_apply(applied, since.elapsed(), &project),
                     None => stages::before_apply(group, groups, &board.stages, &project),
                 };
                 if stage == GroupStage::Due {
@@ -142,10 +144,10 @@ impl ProjectWriter<'_> {
             if board.stages.iter().all(GroupStage::is_final) {
                 return (board.stages, project);
             }
-            let results = join_all(due.iter().map(|position| self.apply_group(&groups[*position]))).await;
+            let results = join_all(due.iter().map(|position| self.apply_group(&groups[*position], &project))).await;
             for (position, result) in due.iter().zip(results) {
                 match result {
-                    Ok(group) => applied[*position] = Some(group),
+                    Ok(group) => applied[*position] = Some((group, Instant::now())),
                     Err(error) => board.set(*position, GroupStage::Failed(error.sentence())),
                 }
             }
@@ -155,6 +157,7 @@ impl ProjectWriter<'_> {
             board.show_open();
             tokio::select! {
                 _ = watched.changed() => {}
+                () = sleep(LONGEST_PAUSE) => {}
                 Some((position, result)) = uploads.next() => {
                     deadline = waiting::deadline(self.timeout);
                     if let Err(why) = result {

@@ -8,15 +8,16 @@ use clap::Args;
 use futures_util::future::join_all;
 use minipod_client::{ClientError, Query};
 use minipod_cluster_images::ClusterImage;
-use minipod_compose::{PinnedImages, PlannedService};
+use minipod_compose::{ComposePlan, PinnedImages, PlannedService};
 use minipod_compose_file::ComposeProject;
 use minipod_proto::v1::{Node, Object};
-use minipod_proto::{Kind, images, templates};
+use minipod_proto::{Kind, Resource, images, templates};
 
+use super::changes::{ServiceChoice, is_workload};
 use super::engine::{BuildCall, EngineImage, ImageEngine};
 use crate::commands::image;
 use crate::connection::Connection;
-use crate::console::{print_progress, print_warning};
+use crate::console::{print_note, print_progress, print_warning};
 use crate::error::CliError;
 use crate::view::text;
 
@@ -36,15 +37,19 @@ pub struct ImageArgs {
 /// All that decides the origin of one image.
 #[derive(Debug, Default)]
 pub struct ImageFacts {
-    /// The service has `build`, and `--no-build` is absent.
-    pub may_build: bool,
+    /// `--no-build`.
+    pub must_not_build: bool,
     /// `--build`, or `pull_policy: build`.
     pub must_build: bool,
     pub has_build: bool,
     /// `pull_policy: always`.
     pub must_pull: bool,
+    /// `pull_policy: never`.
+    pub must_not_pull: bool,
     pub has_engine: bool,
     pub local: Option<EngineImage>,
+    /// The architectures of the nodes that may run the service. Empty if they are not known.
+    pub architectures: BTreeSet<String>,
     /// Only administrators may load images.
     pub may_load: bool,
     /// The reference of the version that the cluster has. For other users, that of the stored workload.
@@ -67,17 +72,29 @@ impl ImageFacts {
     pub fn origin(self) -> ImageOrigin {
         // Without an engine or the right to load, the version of the last `up` is good enough.
         let is_missing = self.loaded.is_none() || (self.has_engine && self.may_load);
-        let needs_build =
-            self.may_build && (self.must_build || (is_missing && (self.local.is_none() || !self.may_load)));
+        let fits = |local: &EngineImage| {
+            other_architectures(local, &self.architectures).len() < self.architectures.len().max(1)
+        };
+        let is_usable = self.may_load && self.local.as_ref().is_some_and(fits);
+        let needs_build = self.has_build && !self.must_not_build && (self.must_build || (is_missing && !is_usable));
         match self.local {
             _ if needs_build && !self.may_load => ImageOrigin::LacksRight,
             _ if needs_build && !self.has_engine => ImageOrigin::LacksEngine,
             _ if needs_build => ImageOrigin::Build,
             _ if self.must_pull && !self.has_build => ImageOrigin::Registry,
-            Some(local) if self.may_load && (self.has_build || !local.is_in_registry) => ImageOrigin::Engine(local),
+            Some(local) if self.may_load && (self.has_build || self.must_not_pull || !local.is_in_registry) => {
+                ImageOrigin::Engine(local)
+            }
+            _ if self.must_not_build && !self.may_load => ImageOrigin::Registry,
             _ => self.loaded.map_or(ImageOrigin::Registry, ImageOrigin::Cluster),
         }
     }
+}
+
+/// Those of `architectures` that cannot run an image.
+fn other_architectures<'a>(image: &EngineImage, architectures: &'a BTreeSet<String>) -> Vec<&'a str> {
+    let is_other = |name: &&str| image.architecture.as_deref().is_some_and(|own| own != *name);
+    architectures.iter().map(String::as_str).filter(is_other).collect()
 }
 
 /// The images of a project after the builds. The cluster has not changed yet.
@@ -88,16 +105,16 @@ pub struct PreparedImages {
     pinned: PinnedImages,
 }
 
-/// Finds the images of these services, and builds the missing ones.
+/// Finds the images of the chosen services, and builds the missing ones.
 pub async fn prepare(
     connection: &Connection,
     project: &ComposeProject,
-    all: Vec<&PlannedService>,
+    (plan, choice): (&ComposePlan, &ServiceChoice),
     stored: &[Object],
     options: &ImageArgs,
 ) -> Result<PreparedImages, CliError> {
     // Several services may share an image that one of them builds. An image can be the context of another one.
-    let (mut services, mut names) = (all.clone(), BTreeSet::new());
+    let (mut services, mut names) = (Vec::from_iter(choice.services(plan)), BTreeSet::new());
     services.sort_by_key(|service| {
         service.build.as_ref().map_or(usize::MAX, |build| build.value.additional_contexts.len())
     });
@@ -106,6 +123,10 @@ pub async fn prepare(
     let engine = ImageEngine::find(options.engine.as_deref()).filter(|_| !names.is_empty());
     let local = engine.as_ref().map_or_else(|| vec![None; names.len()], |engine| engine.inspect(&names));
     let in_cluster = join_all(names.iter().map(|name| loaded_version(connection, name, stored))).await;
+    let nodes = match engine {
+        Some(_) => connection.client.list::<Node>(&Query::all()).await.map(|list| list.items).unwrap_or_default(),
+        None => Vec::new(),
+    };
 
     let mut prepared = PreparedImages { engine, of_engine: Vec::new(), pinned: PinnedImages::new() };
     let mut builds = Vec::new();
@@ -113,22 +134,40 @@ pub async fn prepare(
         let (may_load, loaded) = in_cluster?;
         let written = project.services.get(&service.name).and_then(|written| written.pull_policy.as_ref());
         let policy = written.map(|policy| policy.value.as_str());
-        let has_build = service.build.is_some();
+        let architectures = architectures_for(service, plan, &nodes);
         let facts = ImageFacts {
-            may_build: has_build && !options.no_build,
+            must_not_build: options.no_build,
             must_build: options.build || policy == Some("build"),
-            has_build,
+            has_build: service.build.is_some(),
             must_pull: policy == Some("always"),
+            must_not_pull: policy == Some("never"),
             has_engine: prepared.engine.is_some(),
-            local,
+            local: local.clone(),
+            architectures: architectures.clone(),
             may_load,
             loaded,
         };
         let (name, hint) = (&service.name, "push the image to a registry, name it in `image`, and add --no-build");
         match facts.origin() {
-            ImageOrigin::Build => builds.push(service),
-            ImageOrigin::Engine(local) => prepared.of_engine.push((service.image.clone(), local)),
-            ImageOrigin::Cluster(reference) => drop(prepared.pinned.insert(service.image.clone(), reference)),
+            ImageOrigin::Build => builds.push((service, architectures)),
+            ImageOrigin::Engine(local) => {
+                warn_of_other_nodes(service, &local, &architectures);
+                prepared.of_engine.push((service.image.clone(), local));
+            }
+            ImageOrigin::Cluster(reference) => {
+                if !may_load {
+                    print_note!("{name} keeps its version of {}; for the newest one, add --no-build", service.image);
+                } else if let Some(local) = local
+                    && image::cluster_id_of(&connection.client, &local.name, &local.digest).await.is_none()
+                {
+                    print_warning!(
+                        "{name} gets the cluster's image {}, and this machine has another version; to load it, add \
+                         `pull_policy: never` to the service",
+                        service.image
+                    );
+                }
+                prepared.pinned.insert(service.image.clone(), reference);
+            }
             ImageOrigin::Registry => {}
             ImageOrigin::LacksRight => {
                 let message = format!("the service {name} has `build`, and only administrators may load images");
@@ -140,10 +179,10 @@ pub async fn prepare(
             }
         }
     }
-    if let Some(engine) = prepared.engine.as_ref().filter(|_| !builds.is_empty()) {
-        let of_nodes = platform_of_nodes(connection).await;
-        for service in builds {
-            let built = build(engine, project, service, of_nodes.as_deref(), &all)?;
+    if let Some(engine) = &prepared.engine {
+        for (service, architectures) in builds {
+            let built = build(engine, project, service, &architectures, &plan.services)?;
+            warn_of_other_nodes(service, &built, &architectures);
             prepared.of_engine.push((service.image.clone(), built));
         }
     }
@@ -154,12 +193,14 @@ fn build(
     engine: &ImageEngine,
     project: &ComposeProject,
     service: &PlannedService,
-    platform_of_nodes: Option<&str>,
-    all: &[&PlannedService],
+    architectures: &BTreeSet<String>,
+    all: &[PlannedService],
 ) -> Result<EngineImage, CliError> {
     let (image, build) = (service.image.as_str(), service.build.clone().unwrap_or_default().value);
     let written = project.services.get(&service.name).and_then(|written| written.platform.as_ref());
-    let platform = written.map(|platform| platform.value.as_str()).or(platform_of_nodes);
+    let own = if cfg!(target_arch = "aarch64") { "arm64" } else { "amd64" };
+    let of_nodes = architectures.first().filter(|_| !architectures.contains(own)).map(|name| format!("linux/{name}"));
+    let platform = written.map(|platform| platform.value.as_str()).or(of_nodes.as_deref());
     let image_of = |name: &str| all.iter().find(|other| other.name == name).map(|other| other.image.as_str());
     print_progress!("{}: builds the image {}", text::line(&service.name), text::line(image));
     engine.build(image, &BuildCall::new(project, (image, &build), platform, image_of))?;
@@ -200,17 +241,27 @@ fn stored_reference(name: &str, stored: &[Object]) -> Option<String> {
     })
 }
 
-/// The platform to build for, if no node has the architecture of this machine.
-async fn platform_of_nodes(connection: &Connection) -> Option<String> {
-    let nodes = connection.client.list::<Node>(&Query::all()).await.ok()?.items;
-    let infos = nodes.iter().filter_map(|node| node.status().node_info.as_ref());
-    let architectures: BTreeSet<&str> =
-        infos.map(|info| info.architecture.as_str()).filter(|name| !name.is_empty()).collect();
-    let own = if cfg!(target_arch = "aarch64") { "arm64" } else { "amd64" };
-    if architectures.len() > 1 {
-        print_warning!("the nodes have several architectures, and a built image runs only on one of them");
+/// The architectures of the nodes that the selector of a service allows.
+pub fn architectures_for(service: &PlannedService, plan: &ComposePlan, nodes: &[Node]) -> BTreeSet<String> {
+    let mut objects = plan.objects.iter().map(|planned| &planned.object);
+    let workload = objects.find(|object| is_workload(object) && object.meta().name == service.workload);
+    let selector = workload.and_then(templates::pod_of).map(|pod| pod.spec().node_selector.clone()).unwrap_or_default();
+    let is_allowed = |node: &&Node| selector.iter().all(|(key, value)| node.meta().labels.get(key) == Some(value));
+    let infos = nodes.iter().filter(is_allowed).filter_map(|node| node.status().node_info.as_ref());
+    infos.map(|info| info.architecture.clone()).filter(|name| !name.is_empty()).collect()
+}
+
+/// This is no error, because an image may have further platforms, and a kernel may run foreign programs.
+fn warn_of_other_nodes(service: &PlannedService, image: &EngineImage, architectures: &BTreeSet<String>) {
+    let others = other_architectures(image, architectures).join(" and ");
+    if let Some(own) = image.architecture.as_ref().filter(|_| !others.is_empty()) {
+        print_warning!(
+            "the image {} is for {own}, and {} may run on a node with {others}; build it for that node, or add \
+             `platform: linux/{own}` to the service",
+            image.name,
+            service.name
+        );
     }
-    architectures.first().filter(|_| !architectures.contains(own)).map(|architecture| format!("linux/{architecture}"))
 }
 
 impl PreparedImages {

@@ -1,13 +1,15 @@
 //! Decides how far each service of `compose up` is, from the watched objects. No I/O.
 
+use std::time::Duration;
+
 use minipod_api_types::Deployment;
 use minipod_compose_file::DependencyCondition;
-use minipod_proto::releases::{ReleasePhase, ReleaseVerdict};
+use minipod_proto::releases::{ReleasePhase, ReleaseSettings, ReleaseVerdict, WATCH};
 use minipod_proto::sleep::Sleeping;
-use minipod_proto::v1::{Object, Pod};
+use minipod_proto::v1::{ContainerStatus, Object, Pod};
 use minipod_proto::{Kind, Resource, claims, fill};
 
-use super::changes::{ServiceGroup, job_failure};
+use super::changes::{ServiceGroup, claims_of, job_failure};
 use super::stored::service_of;
 use crate::container_states::{ended_state, is_running, statuses, waiting_state};
 use crate::fields;
@@ -15,8 +17,8 @@ use crate::view::progress::{self, UpdateProgress};
 use crate::view::{release, why};
 use crate::waiting::WatchedObjects;
 
-/// The reasons with which a container waits for an image that it cannot get. A Job does not fail for them.
-const LACKS_IMAGE: [&str; 3] = ["ImagePullBackOff", "ErrImageNeverPull", "InvalidImageName"];
+/// The reasons with which a container waits after several failures. Only a release has a controller that judges them.
+const KEEPS_FAILING: [&str; 4] = ["CrashLoopBackOff", "ImagePullBackOff", "ErrImageNeverPull", "InvalidImageName"];
 
 /// The workloads and the pods of a project.
 #[derive(Clone, Default)]
@@ -45,6 +47,19 @@ impl WatchedProject {
                 None if workload.kind_of() == Some(Kind::Job) => owner.uid == meta.uid,
                 None => service_of(pod.meta()) == Some(meta.name.as_str()),
             }
+        })
+    }
+
+    /// Whether the newest release of a Deployment has failed, or its pods keep failing since it has ended.
+    pub fn has_failed(&self, deployment: &Object) -> bool {
+        let has_failing_pod = || self.pods_of(deployment).any(|pod| waits_with(pod, &KEEPS_FAILING));
+        release::failure(deployment).is_some() || (!release::is_open(deployment.meta()) && has_failing_pod())
+    }
+
+    /// Whether a change would now take the pods of a first release away before they have become the way back.
+    fn becomes_way_back(&self, group: &ServiceGroup) -> bool {
+        self.deployments.by_name.get(&group.workload.meta().name).is_some_and(|deployment| {
+            may_go_back(deployment) && has_idle_watch(deployment, &Vec::from_iter(self.pods_of(deployment)))
         })
     }
 
@@ -139,12 +154,15 @@ pub fn before_apply(
     match project.predecessor_of(group) {
         _ if !open.is_empty() => GroupStage::Waiting(format!("waits for {}", open.join(", "))),
         Some(pod) => GroupStage::Waiting(format!("waits for the end of pod {}", pod.name())),
+        None if project.becomes_way_back(group) => {
+            GroupStage::Waiting("waits for the end of its last release".to_owned())
+        }
         None => GroupStage::Due,
     }
 }
 
-/// The stage of a group that is applied.
-pub fn after_apply(applied: &AppliedGroup, project: &WatchedProject) -> GroupStage {
+/// The stage of a group that was applied `waited` ago.
+pub fn after_apply(applied: &AppliedGroup, waited: Duration, project: &WatchedProject) -> GroupStage {
     let (written, watched) = (applied.workload.meta(), project.workloads(applied.workload.kind_of()));
     if watched.revision < written.resource_version.parse().unwrap_or(0) {
         return GroupStage::Starting("starts".to_owned());
@@ -156,7 +174,7 @@ pub fn after_apply(applied: &AppliedGroup, project: &WatchedProject) -> GroupSta
     if workload.kind_of() == Some(Kind::Job) {
         of_job(workload, &pods)
     } else {
-        of_deployment(workload, &applied.needs, &pods)
+        of_deployment(workload, &applied.needs, &pods, waited)
     }
 }
 
@@ -166,11 +184,11 @@ fn of_job(job: &Object, pods: &[&Pod]) -> GroupStage {
     }
     match job_failure(job) {
         Some(cause) => GroupStage::Failed(format!("has failed: {}", trouble(pods).unwrap_or(cause))),
-        None => lack_of_image(pods).unwrap_or_else(|| under_way(pods, "is not complete yet".to_owned())),
+        None => repeated_failure(pods).unwrap_or_else(|| under_way(pods, "is not complete yet".to_owned())),
     }
 }
 
-fn of_deployment(object: &Object, needs: &[Object], pods: &[&Pod]) -> GroupStage {
+fn of_deployment(object: &Object, needs: &[Object], pods: &[&Pod], waited: Duration) -> GroupStage {
     let Deployment { spec, status, .. } = Deployment::of(object);
     let is_seen = status.observed_generation >= object.meta().generation
         && !release::awaits_changes(object)
@@ -190,16 +208,47 @@ fn of_deployment(object: &Object, needs: &[Object], pods: &[&Pod]) -> GroupStage
             GroupStage::Starting("has failed, and goes back".to_owned())
         }
         UpdateProgress::Stuck(why) => GroupStage::Failed(why),
+        UpdateProgress::Going(_) if has_idle_watch(object, pods) => GroupStage::Done("is ready"),
         UpdateProgress::Going(_)
             if status.updated_replicas == status.replicas && status.ready_replicas >= spec.replicas =>
         {
             GroupStage::Healthy
         }
         // No controller judges the pods after a release has ended.
-        UpdateProgress::Going(state) => {
-            lack_of_image(pods).filter(|_| is_released).unwrap_or_else(|| under_way(pods, state))
-        }
+        UpdateProgress::Going(state) if is_released => repeated_failure(pods).unwrap_or_else(|| {
+            let (stage, deadline_s) = (under_way(pods, state), spec.progress_deadline_seconds().unsigned_abs());
+            match waited.as_secs() < deadline_s {
+                true => stage,
+                false => GroupStage::Failed(format!("is not ready after {deadline_s} s: {}", stage.text())),
+            }
+        }),
+        UpdateProgress::Going(state) => under_way(pods, state),
     }
+}
+
+fn may_go_back(deployment: &Object) -> bool {
+    claims_of(deployment).is_empty()
+        || ReleaseSettings::of(deployment.meta()).is_some_and(|settings| settings.goes_back_with_claims)
+}
+
+/// Whether all that is left of a release is a watch that could undo nothing, of containers that have passed their
+/// probes in their first run. A watch that the file asks for is never idle.
+fn has_idle_watch(deployment: &Object, pods: &[&Pod]) -> bool {
+    let Some(verdict) = ReleaseVerdict::of(deployment.meta()) else { return false };
+    let Deployment { spec, status, .. } = Deployment::of(deployment);
+    let has_passed = |pod: &&Pod| {
+        let is_proof = |state: &ContainerStatus| {
+            state.restart_count == 0
+                && pod.spec().container(&state.name).is_some_and(|container| container.readiness_probe.is_some())
+        };
+        pod.condition_true("Ready") && statuses(pod).all(is_proof)
+    };
+    verdict.phase == ReleasePhase::Watching
+        && (verdict.stable.is_empty() || !may_go_back(deployment))
+        && !deployment.meta().annotations.contains_key(WATCH)
+        && [status.replicas, status.updated_replicas, status.ready_replicas] == [spec.replicas; 3]
+        && !pods.is_empty()
+        && pods.iter().all(has_passed)
 }
 
 fn under_way(pods: &[&Pod], state: String) -> GroupStage {
@@ -211,8 +260,8 @@ fn under_way(pods: &[&Pod], state: String) -> GroupStage {
     if has_started { GroupStage::Started(state) } else { GroupStage::Starting(state) }
 }
 
-fn lack_of_image(pods: &[&Pod]) -> Option<GroupStage> {
-    trouble(&[pods.iter().copied().find(|pod| waits_with(pod, &LACKS_IMAGE))?]).map(GroupStage::Failed)
+fn repeated_failure(pods: &[&Pod]) -> Option<GroupStage> {
+    trouble(&[pods.iter().copied().find(|pod| waits_with(pod, &KEEPS_FAILING))?]).map(GroupStage::Failed)
 }
 
 fn trouble(pods: &[&Pod]) -> Option<String> {

@@ -3,16 +3,17 @@
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use std::time::Duration;
 
 use minipod_compose::{ComposePlan, LocalEntry, LocalFiles, PinnedImages};
 use minipod_compose_file::{ComposeOptions, ComposeProject, InputsInMemory, load_project};
-use minipod_proto::v1::Object;
+use minipod_proto::v1::{Node, Object};
 use minipod_proto::{Kind, releases};
 use serde_json::{Value, json};
 
 use super::changes::{ProjectChanges, ServiceChoice, needs_new_service};
 use super::engine::{BuildCall, EngineImage, find_inspected};
-use super::images::{ImageFacts, ImageOrigin};
+use super::images::{ImageFacts, ImageOrigin, architectures_for};
 use super::stages::{AppliedGroup, GroupStage, WatchedProject, after_apply, before_apply};
 use crate::objects;
 
@@ -219,12 +220,79 @@ fn a_deployment_has_the_stage_of_its_release() {
             "availableReplicas": available, "conditions": conditions,
         });
         let now = patched(&written, &json!({"metadata": {"annotations": annotations}, "status": status}));
-        let stage = after_apply(&applied, &watched([now, pod("db", ("ReplicaSet", set), state)]));
+        let stage = after_apply(&applied, Duration::ZERO, &watched([now, pod("db", ("ReplicaSet", set), state)]));
         assert_eq!(variant(&stage), expected, "{phase} {status} {set}: {stage:?}");
     }
-    assert_eq!(after_apply(&applied, &WatchedProject::default()), GroupStage::Failed("was deleted".to_owned()));
+    assert_eq!(
+        after_apply(&applied, Duration::ZERO, &WatchedProject::default()),
+        GroupStage::Failed("was deleted".to_owned())
+    );
     let workload = patched(&written, &json!({"metadata": {"resourceVersion": "5"}}));
-    assert_eq!(variant(&after_apply(&AppliedGroup { workload, ..applied }, &WatchedProject::default())), "Starting");
+    assert_eq!(
+        variant(&after_apply(&AppliedGroup { workload, ..applied }, Duration::ZERO, &WatchedProject::default())),
+        "Starting"
+    );
+}
+
+/// The Deployment `db` with one pod of the ReplicaSet `db-2`.
+fn in_release(service: &str, record: &Value, ready: i64) -> Object {
+    let patch = json!({
+        "metadata": {"annotations": {releases::ENFORCED: "true", releases::RECORD: record.to_string()}},
+        "spec": {"replicas": 1, "progressDeadlineSeconds": 70},
+        "status": {"replicas": 1, "updatedReplicas": 1, "readyReplicas": ready},
+    });
+    patched(&named(&stored_by(&[service]), "deployment/db"), &patch)
+}
+
+#[test]
+fn a_released_service_that_breaks_fails_soon() {
+    let (running, crashes) = (json!({"running": {}}), json!({"waiting": {"reason": "CrashLoopBackOff"}}));
+    for (phase, state, waited_s, expected, is_restarted) in [
+        ("Released", &crashes, 0, "Failed", true),
+        ("Released", &running, 69, "Started", false),
+        ("Released", &running, 70, "Failed", false),
+        ("Watching", &crashes, 70, "Starting", false),
+    ] {
+        let workload = in_release(DB, &json!({"phase": phase, "set": "db-2"}), 0);
+        let project = watched([workload.clone(), pod("db", ("ReplicaSet", "db-2"), state)]);
+        assert_eq!(project.has_failed(&workload), is_restarted, "{phase} {state}");
+        let stage = after_apply(&AppliedGroup { workload, needs: Vec::new() }, Duration::from_secs(waited_s), &project);
+        assert_eq!(variant(&stage), expected, "{phase} {state} {waited_s}");
+    }
+}
+
+#[test]
+fn up_waits_for_no_watch_that_could_undo_nothing() {
+    let (plain, rollback) = ("db: {image: db}", "db: {image: db, volumes: [/data], x-minipod: {rollback: true}}");
+    let monitored = "db: {image: db, deploy: {update_config: {monitor: 9s}}}";
+    let (probe, none) = (json!({"exec": {"command": ["true"]}}), Value::Null);
+    // The stage in this `up`, and in the next one.
+    for (service, stable, probe, restarts, expected) in [
+        (plain, "", &probe, 0, ["Done", "Waiting"]),
+        (DB, "db-1", &probe, 0, ["Done", "Due"]),
+        (plain, "db-1", &probe, 0, ["Healthy", "Due"]),
+        (rollback, "db-1", &probe, 0, ["Healthy", "Due"]),
+        (monitored, "", &probe, 0, ["Healthy", "Due"]),
+        (plain, "", &none, 0, ["Healthy", "Due"]),
+        (plain, "", &probe, 1, ["Healthy", "Due"]),
+    ] {
+        let workload = in_release(service, &json!({"phase": "Watching", "set": "db-2", "stable": stable}), 1);
+        let mut container = json!({"name": "c"});
+        json_patch::merge(&mut container, &json!({"readinessProbe": probe}));
+        let status = json!({
+            "conditions": [{"type": "Ready", "status": "True"}],
+            "containerStatuses": [{"name": "c", "restartCount": restarts}],
+        });
+        let patch = json!({"spec": {"containers": [container]}, "status": status});
+        let project = watched([workload.clone(), patched(&pod("db", ("ReplicaSet", "db-2"), &json!({})), &patch)]);
+        let plan = plan(&[service]);
+        let groups = ProjectChanges::decide(&plan, &ServiceChoice::new(&plan, &[], true), &[], false).groups;
+        let stages = [
+            after_apply(&AppliedGroup { workload, needs: Vec::new() }, Duration::ZERO, &project),
+            before_apply(&groups[0], &groups, &[GroupStage::Due], &project),
+        ];
+        assert_eq!(stages.each_ref().map(variant), expected, "{service} {stable} {probe} {restarts}");
+    }
 }
 
 #[test]
@@ -240,7 +308,11 @@ fn a_job_has_the_stage_of_its_conditions_and_pods() {
         let now = patched(&job, &json!({"status": {"conditions": [{"type": end, "status": "True"}]}}));
         let applied = AppliedGroup { workload: job.clone(), needs: Vec::new() };
         assert_eq!(
-            variant(&after_apply(&applied, &watched([now, pod("migrate", ("Job", "migrate"), &state)]))),
+            variant(&after_apply(
+                &applied,
+                Duration::ZERO,
+                &watched([now, pod("migrate", ("Job", "migrate"), &state)])
+            )),
             expected
         );
     }
@@ -265,11 +337,24 @@ fn each_image_has_one_origin() {
         ("engine admin local loaded always", "Registry"),
         ("engine local", "Registry"),
         ("admin loaded", "Cluster"),
+        ("engine admin local pulled never", "Engine"),
+        ("engine build local loaded --no-build", "Registry"),
+        ("loaded", "Cluster"),
+        ("loaded --no-build", "Registry"),
+        ("engine admin build local arm64", "Build"),
+        ("engine admin build local amd64 arm64", "Engine"),
     ] {
         let has = |word| facts.split(' ').any(|fact| fact == word);
-        let local = EngineImage { name: String::new(), digest: String::new(), is_in_registry: has("pulled") };
+        let local = EngineImage {
+            name: String::new(),
+            digest: String::new(),
+            is_in_registry: has("pulled"),
+            architecture: Some("amd64".to_owned()),
+        };
         let origin: ImageOrigin = ImageFacts {
-            may_build: has("build") && !has("--no-build"),
+            must_not_build: has("--no-build"),
+            must_not_pull: has("never"),
+            architectures: ["amd64", "arm64"].into_iter().filter(|name| has(*name)).map(str::to_owned).collect(),
             must_build: has("--build"),
             has_build: has("build"),
             must_pull: has("always"),
@@ -284,18 +369,36 @@ fn each_image_has_one_origin() {
 }
 
 #[test]
+fn only_the_nodes_of_a_service_count_for_its_architecture() {
+    let node = |(name, architecture): (&str, &str)| {
+        let labels = json!({"kubernetes.io/hostname": name, "kubernetes.io/arch": architecture});
+        let json = json!({"metadata": {"labels": labels}, "status": {"nodeInfo": {"architecture": architecture}}});
+        Object::from_json(Kind::Node, json).expect("an object").as_node().expect("a node").clone()
+    };
+    let nodes: [Node; 2] = [("pc", "amd64"), ("pi", "arm64")].map(node);
+    let plan = plan(&["a: {build: .}", "b: {build: ., platform: linux/amd64}", "c: {build: ., x-minipod: {node: pi}}"]);
+    let found = plan.services.iter().map(|service| Vec::from_iter(architectures_for(service, &plan, &nodes)).join(" "));
+    assert_eq!(Vec::from_iter(found), ["amd64 arm64", "amd64", "arm64"]);
+}
+
+#[test]
 fn the_images_of_docker_and_podman_are_found() {
     let output = json!([
         {"Id": "sha256:1", "RepoTags": ["app:latest"], "RepoDigests": []},
         {"Id": "2", "RepoTags": ["localhost/tool:1"], "RepoDigests": ["localhost/tool@sha256:9"]},
         {"Id": "3", "RepoTags": ["docker.io/library/redis:7"], "RepoDigests": ["docker.io/library/redis@sha256:8"]},
         {"Id": "4", "RepoTags": null},
+        {"Id": "5", "RepoTags": ["renamed:1"], "RepoDigests": ["redis@sha256:8"]},
+        {"Id": "6", "RepoTags": ["own:1"], "RepoDigests": ["own@sha256:6"], "Identity": {"Build": [{"Ref": "a"}]}},
+        {"Id": "7", "RepoTags": ["nginx:1"], "Identity": {"Pull": [{"Repository": "docker.io/library/nginx"}]}},
     ]);
     let image = |name: &str, id: u8, is_in_registry| {
-        Some(EngineImage { name: name.to_owned(), digest: format!("sha256:{id}"), is_in_registry })
+        Some(EngineImage { name: name.to_owned(), digest: format!("sha256:{id}"), is_in_registry, architecture: None })
     };
     let expected = [image("app", 1, false), None, image("localhost/tool:1", 2, false), image("redis:7", 3, true)];
     assert_eq!(find_inspected(output.to_string().as_bytes(), &["app", "app:2", "tool:1", "redis:7"]), expected);
+    let expected = [image("renamed:1", 5, false), image("own:1", 6, false), image("nginx:1", 7, true)];
+    assert_eq!(find_inspected(output.to_string().as_bytes(), &["renamed:1", "own:1", "nginx:1"]), expected);
     assert_eq!(find_inspected(b"", &["app"]), [None]);
 }
 

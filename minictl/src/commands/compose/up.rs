@@ -67,8 +67,7 @@ pub async fn run(connection: &Connection, project: ComposeOptions, options: &Com
         tokio::join!(stored::list(connection, namespace, is_planned), autoscaled(connection, namespace));
     let stored = stored?;
     check_names(connection, &unpinned, &choice, &stored).await?;
-    let images =
-        images::prepare(connection, &project, choice.services(&unpinned).collect(), &stored, &options.images).await?;
+    let images = images::prepare(connection, &project, (&unpinned, &choice), &stored, &options.images).await?;
     let is_forced = options.force_recreate;
     let writer = ProjectWriter { connection, namespace, stored: &stored, autoscaled, is_forced, timeout };
     create_namespace(connection, &unpinned).await?;
@@ -115,7 +114,8 @@ async fn check_names(
 ) -> Result<(), CliError> {
     let (client, namespace) = (&connection.client, &plan.namespace);
     let mut missing = Vec::new();
-    for external in plan.external_objects.iter().filter(|external| choice.needs(&external.services)) {
+    let used = plan.external_objects.iter().filter(|external| !external.services.is_empty());
+    for external in used.filter(|external| choice.needs(&external.services)) {
         if if_found(client.get_object(external.kind, namespace, &external.name).await)?.is_none() {
             missing.push(external.if_missing.clone());
         }
