@@ -26,20 +26,38 @@ pub fn stored_id(users: Option<IdRange>, id: u32) -> u32 {
     users.map_or(id, |users| users.outside(id).unwrap_or(users.first.saturating_add(NOBODY)))
 }
 
-/// Opens `path` in the image with these layers, as a container would. `None` if it is no directory. The image is
-/// mounted at `mount_point` only for a moment.
+/// The mount of an image, which ends with this value. It must last for the whole copy: on a detached mount, the kernel
+/// refuses to resolve `..` in a link.
+#[derive(Debug)]
+struct ImageMount(PathBuf);
+
+impl Drop for ImageMount {
+    fn drop(&mut self) {
+        // The pod's removal unmounts what stays.
+        let _ = unmount_below(&self.0);
+    }
+}
+
+/// An open directory of an image.
+#[derive(Debug)]
+pub struct ImageDirectory {
+    handle: OwnedFd,
+    _mount: ImageMount,
+}
+
+/// Opens `path` in the image with these layers, as a container would. `None` if it is no directory.
 ///
 /// # Errors
 /// When the image cannot be mounted or read.
-pub fn open_directory(layers: &[PathBuf], mount_point: &Path, path: &str) -> io::Result<Option<OwnedFd>> {
+pub fn open_directory(layers: &[PathBuf], mount_point: &Path, path: &str) -> io::Result<Option<ImageDirectory>> {
     unmount_below(mount_point).and_then(|()| mount_image(mount_point, layers)).map_err(io::Error::other)?;
-    let root = File::open(mount_point);
-    unmount_below(mount_point).map_err(io::Error::other)?;
+    let mount = ImageMount(mount_point.to_owned());
     let resolve = ResolveFlag::RESOLVE_IN_ROOT | ResolveFlag::RESOLVE_NO_MAGICLINKS;
     let how = OpenHow::new().flags(OFlag::O_PATH | OFlag::O_DIRECTORY | OFlag::O_CLOEXEC).resolve(resolve);
-    match open_within(root?, path, how) {
+    let opened = open_within(File::open(mount_point)?, path, how);
+    match opened {
         Err(Errno::ENOENT | Errno::ENOTDIR | Errno::ELOOP) => Ok(None),
-        dir => Ok(Some(dir?)),
+        handle => Ok(Some(ImageDirectory { handle: handle?, _mount: mount })),
     }
 }
 
@@ -47,8 +65,13 @@ pub fn open_directory(layers: &[PathBuf], mount_point: &Path, path: &str) -> io:
 ///
 /// # Errors
 /// When a file cannot be copied, or `stop` is set.
-pub fn copy_directory(dir: &OwnedFd, volume: EmptyVolume, users: Option<IdRange>, stop: &AtomicBool) -> io::Result<()> {
-    let from = path_of(dir);
+pub fn copy_directory(
+    dir: &ImageDirectory,
+    volume: EmptyVolume,
+    users: Option<IdRange>,
+    stop: &AtomicBool,
+) -> io::Result<()> {
+    let from = path_of(&dir.handle);
     if std::fs::read_dir(&from)?.next().is_none() {
         let found = from.metadata()?;
         return volume.own((stored_id(users, found.uid()), stored_id(users, found.gid()), found.mode()));
