@@ -19,7 +19,6 @@ use crate::{
     draft::{PodDraft, PodMember, ProjectDraft},
     local::{LocalEntry, LocalFiles},
     names::{label_of, mount_name, object_name, short_hash},
-    object_set::DraftObject,
     other_keys,
 };
 
@@ -169,14 +168,16 @@ pub(crate) fn mount_local(
     draft.add_own(member, kind, &name, (&mount.place, "volumes"), fields);
 }
 
-/// The object of an entry of the project's `configs` or `secrets`.
-pub(crate) struct ContentObject {
-    kind: Kind,
-    name: String,
-    hash: String,
+/// An entry of the project's `configs` or `secrets`.
+pub(crate) enum ContentObject {
+    /// The kind and the name of an object that somebody else makes.
+    External(Kind, String),
+    /// The kind and the fields of the copy that each service gets. A change of a shared object would release all its
+    /// services at once, against `depends_on`.
+    Copied(Kind, Value),
 }
 
-/// Makes the objects of the project's `configs` and `secrets`, by their keys such as `secrets.token`.
+/// Reads the project's `configs` and `secrets`, by their keys such as `secrets.token`.
 pub(crate) fn content_objects(draft: &mut ProjectDraft) -> BTreeMap<String, ContentObject> {
     let project = draft.project;
     // A secret that only a build uses must not go to the cluster.
@@ -216,7 +217,7 @@ fn content_object(
                 "is external: want the {kind} {name} with the key `{CONTENT_KEY}`. See `minictl create {lower} --help`"
             );
             draft.objects.add_external(kind, &name, ComposeProblem::new(&content.place, key, advice), &[]);
-            return Some(ContentObject { kind, name, hash: String::new() });
+            return Some(ContentObject::External(kind, name));
         }
         ContentSource::Text(text) => SmallFile { path: String::new(), bytes: text.clone().into_bytes(), mode: 0o444 },
         ContentSource::File(path) => SmallFile::read(draft.files, path)
@@ -228,9 +229,7 @@ fn content_object(
     }
     let kind = kind_for(is_secret || file.looks_secret());
     let fields = fields_of(kind, &[SmallFile { path: CONTENT_KEY.to_owned(), ..file }]);
-    let (name, hash) = (label_of(&[section.trim_end_matches('s'), name]), short_hash(&fields.to_string(), 64));
-    draft.add(DraftObject { kind, name: name.clone(), key, place: content.place.clone(), owner: None, fields }, &[]);
-    Some(ContentObject { kind, name, hash })
+    Some(ContentObject::Copied(kind, fields))
 }
 
 /// Mounts the `configs` and `secrets` of a service.
@@ -242,7 +241,20 @@ pub(crate) fn mount_contents(
 ) {
     for (section, mounts) in [("configs", &member.service.configs), ("secrets", &member.service.secrets)] {
         for Written { value: ContentMount { source, target, uid, gid, mode }, place, .. } in mounts {
-            let Some(object) = objects.get(&format!("{section}.{source}")) else { continue };
+            let key = format!("{section}.{source}");
+            let (kind, name) = match objects.get(&key) {
+                None => continue,
+                Some(ContentObject::External(kind, name)) => {
+                    draft.objects.add_users(*kind, name, &[member.name]);
+                    (*kind, name.clone())
+                }
+                Some(ContentObject::Copied(kind, fields)) => {
+                    let name = label_of(&[&member.id, section.trim_end_matches('s'), source]);
+                    pod.contents.update(short_hash(&fields.to_string(), 64));
+                    draft.add_own(member, *kind, &name, (place, &key), fields.clone());
+                    (*kind, name)
+                }
+            };
             let mut mode = mode.unwrap_or(0o444) & 0o777;
             if [uid, gid].into_iter().flatten().any(|id| *id != 0) {
                 let message =
@@ -252,10 +264,8 @@ pub(crate) fn mount_contents(
             }
             let item =
                 KeyToPath { key: CONTENT_KEY.to_owned(), path: CONTENT_KEY.to_owned(), mode: i32::try_from(mode).ok() };
-            let volume = volume_of(object.kind, mount_name(&member.id, target), &object.name, vec![item]);
+            let volume = volume_of(kind, mount_name(&member.id, target), &name, vec![item]);
             pod.mount(container, volume, read_only_mount(target, CONTENT_KEY.to_owned()));
-            pod.contents.update(&object.hash);
-            draft.objects.add_users(object.kind, &object.name, &[member.name]);
         }
     }
 }

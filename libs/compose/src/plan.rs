@@ -8,7 +8,7 @@ use minipod_proto::{Kind, v1::Object};
 /// The label of each object and pod of a project. Its value is the name of the project's namespace.
 pub const PROJECT_LABEL: &str = "compose.minipod.dev/project";
 /// The label of a service's own objects and of its pods. Its value is the [`object_name`](crate::object_name) of the
-/// service. Claims, and the objects of `configs`, `secrets` and `networks`, belong to the project and lack it.
+/// service. Claims, and the objects of `networks`, belong to the project and lack it.
 pub const SERVICE_LABEL: &str = "compose.minipod.dev/service";
 /// The annotation of a Job with a hash of its pods' template, variables and files. A Job cannot change, so a stored Job
 /// with another value must be deleted before the new one is created.

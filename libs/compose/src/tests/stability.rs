@@ -53,7 +53,7 @@ fn a_change_reaches_only_the_objects_that_it_concerns() {
         ("8080", "8081", "Service/web-published"),
         ("token-one", "token-two", "Secret/migrate-env Job/migrate"),
         ("schema-one", "schema-two", "ConfigMap/migrate-schema-sql-c2aeba Job/migrate"),
-        ("key-one", "key-two", "Secret/secret-key Job/migrate"),
+        ("key-one", "key-two", "Secret/migrate-secret-key Job/migrate"),
         // The guarded release of db follows its Secret. The proxy has `restart: true`.
         ("db-one", "db-two", "Secret/db-env Deployment/proxy"),
     ] {
