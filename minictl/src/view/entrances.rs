@@ -29,6 +29,12 @@ pub fn published(entrance: &ServiceEntrance, service: &Service, node: &str) -> O
     })
 }
 
+/// Why a Service lacks a port, and whether it has each port on some node all the same.
+pub fn port_conflict(service: &Service) -> Option<(&str, bool)> {
+    let conflict = service.status.conditions.iter().find(|condition| condition.r#type == "PortConflict")?;
+    Some((&conflict.message, conflict.reason == "PortTakenOnSomeNodes"))
+}
+
 #[cfg(test)]
 mod tests {
     use minipod_proto::manifest;

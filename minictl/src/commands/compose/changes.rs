@@ -67,6 +67,12 @@ pub struct ServiceGroup<'a> {
     pub uploads: Vec<&'a PlannedUpload>,
 }
 
+impl ServiceGroup<'_> {
+    pub fn is_job(&self) -> bool {
+        self.workload.kind_of() == Some(Kind::Job)
+    }
+}
+
 pub struct AwaitedGroup {
     /// The position in [`ProjectChanges::groups`].
     pub position: usize,
@@ -105,7 +111,7 @@ impl<'a> ProjectChanges<'a> {
         let is_inactive = |object: &Object| {
             service_of(object.meta()).is_some_and(|service| plan.inactive_services.iter().any(|name| name == service))
         };
-        // The plan lacks the shared objects of inactive services, such as their `secrets`.
+        // The plan lacks the shared objects of inactive services, such as their `networks`.
         let knows_all = choice.is_whole_project && !stored.iter().any(is_inactive);
         let is_chosen =
             |owner: &str| choice.is_whole_project || choice.names.iter().any(|name| object_name(name) == owner);

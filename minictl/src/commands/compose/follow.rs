@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 use futures_util::stream::{FuturesUnordered, StreamExt};
+use minipod_client::Query;
 use minipod_compose::PlannedUpload;
 use minipod_proto::v1::{LogsRequest, Object};
 use minipod_proto::{Kind, Resource};
@@ -86,7 +87,16 @@ impl ProjectWriter<'_> {
     /// Starts all groups. The result has the last stage of each, and the state of the project at that time.
     pub async fn start(&self, groups: &[ServiceGroup<'_>]) -> Result<(Vec<GroupStage>, WatchedProject), CliError> {
         let (sender, receiver) = watch::channel(WatchedProject::default());
+        let watch_events = async {
+            if groups.iter().any(ServiceGroup::is_job) {
+                self.watch(Kind::Event, &sender, |project| &mut project.events).await;
+                // `up` works without events too, and old ones would mislead it.
+                sender.send_modify(|project| project.events = WatchedObjects::default());
+            }
+            std::future::pending().await
+        };
         tokio::select! {
+            error = watch_events => Err(error),
             ended = self.drive(groups, receiver) => Ok(ended),
             error = self.watch(Kind::Deployment, &sender, |project| &mut project.deployments) => Err(error),
             error = self.watch(Kind::Job, &sender, |project| &mut project.jobs) => Err(error),
@@ -104,7 +114,8 @@ impl ProjectWriter<'_> {
             sender.send_modify(|project| place(project).clone_from(watched));
             None::<Infallible>
         };
-        let Err(error) = waiting::until_all(self.connection, kind, &stored::query(self.namespace), keep).await;
+        let query = if kind == Kind::Event { Query::namespace(self.namespace) } else { stored::query(self.namespace) };
+        let Err(error) = waiting::until_all(self.connection, kind, &query, keep).await;
         error
     }
 
@@ -132,6 +143,12 @@ impl ProjectWriter<'_> {
                     Some((applied, since)) => stages::after_apply(applied, since.elapsed(), &project),
                     None => stages::before_apply(group, groups, &board.stages, &project),
                 };
+                if let Some((_, since)) = &mut applied[position]
+                    && group.is_job()
+                    && !matches!(stage, GroupStage::Blocked(_))
+                {
+                    *since = Instant::now();
+                }
                 if stage == GroupStage::Due {
                     due.push(position);
                 } else if let Some(pod) = project.awaiting_upload(group).filter(|_| applied[position].is_some()) {

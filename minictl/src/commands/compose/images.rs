@@ -13,6 +13,7 @@ use minipod_compose_file::ComposeProject;
 use minipod_proto::v1::{Node, Object};
 use minipod_proto::{Kind, Resource, images, templates};
 
+use super::build_order;
 use super::changes::{ServiceChoice, is_workload};
 use super::engine::{BuildCall, EngineImage, ImageEngine};
 use crate::commands::image;
@@ -113,11 +114,9 @@ pub async fn prepare(
     stored: &[Object],
     options: &ImageArgs,
 ) -> Result<PreparedImages, CliError> {
-    // Several services may share an image that one of them builds. An image can be the context of another one.
+    // Several services may share an image that one of them builds.
     let (mut services, mut names) = (Vec::from_iter(choice.services(plan)), BTreeSet::new());
-    services.sort_by_key(|service| {
-        service.build.as_ref().map_or(usize::MAX, |build| build.value.additional_contexts.len())
-    });
+    services.sort_by_key(|service| service.build.is_none());
     services.retain(|service| !service.image.contains('@') && names.insert(service.image.clone()));
     let names: Vec<&str> = services.iter().map(|service| service.image.as_str()).collect();
     let engine = ImageEngine::find(options.engine.as_deref()).filter(|_| !names.is_empty());
@@ -132,8 +131,7 @@ pub async fn prepare(
     let mut builds = Vec::new();
     for ((service, local), in_cluster) in services.into_iter().zip(local).zip(in_cluster) {
         let (may_load, loaded) = in_cluster?;
-        let written = project.services.get(&service.name).and_then(|written| written.pull_policy.as_ref());
-        let policy = written.map(|policy| policy.value.as_str());
+        let policy = pull_policy(project, service);
         let architectures = architectures_for(service, plan, &nodes);
         let facts = ImageFacts {
             must_not_build: options.no_build,
@@ -149,7 +147,7 @@ pub async fn prepare(
         };
         let (name, hint) = (&service.name, "push the image to a registry, name it in `image`, and add --no-build");
         match facts.origin() {
-            ImageOrigin::Build => builds.push((service, architectures)),
+            ImageOrigin::Build => builds.push(service),
             ImageOrigin::Engine(local) => {
                 warn_of_other_nodes(service, &local, &architectures);
                 prepared.of_engine.push((service.image.clone(), local));
@@ -180,13 +178,26 @@ pub async fn prepare(
         }
     }
     if let Some(engine) = &prepared.engine {
-        for (service, architectures) in builds {
+        let needs_build = |context: &PlannedService| {
+            options.build
+                || pull_policy(project, context) == Some("build")
+                || engine.inspect(&[&context.image]).pop().flatten().is_none()
+        };
+        for service in build_order::of(&builds, &plan.services, &needs_build)? {
+            let architectures = architectures_for(service, plan, &nodes);
             let built = build(engine, project, service, &architectures, &plan.services)?;
-            warn_of_other_nodes(service, &built, &architectures);
-            prepared.of_engine.push((service.image.clone(), built));
+            // The cluster does not need an image that is only a context.
+            if builds.iter().any(|wanted| wanted.image == service.image) {
+                warn_of_other_nodes(service, &built, &architectures);
+                prepared.of_engine.push((service.image.clone(), built));
+            }
         }
     }
     Ok(prepared)
+}
+
+fn pull_policy<'a>(project: &'a ComposeProject, service: &PlannedService) -> Option<&'a str> {
+    Some(project.services.get(&service.name)?.pull_policy.as_ref()?.value.as_str())
 }
 
 fn build(

@@ -4,6 +4,8 @@
 //! [`changes`] decides what `up` applies and removes, and [`stages`] what each service waits for. [`up`] and [`follow`]
 //! perform these decisions.
 
+mod addresses;
+mod build_order;
 mod changes;
 mod config;
 mod down;

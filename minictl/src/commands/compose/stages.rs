@@ -6,8 +6,8 @@ use minipod_api_types::Deployment;
 use minipod_compose_file::DependencyCondition;
 use minipod_proto::releases::{ReleasePhase, ReleaseSettings, ReleaseVerdict, WATCH};
 use minipod_proto::sleep::Sleeping;
-use minipod_proto::v1::{ContainerStatus, Object, Pod};
-use minipod_proto::{Kind, Resource, claims, fill};
+use minipod_proto::v1::{ContainerStatus, Event, Object, Pod, object};
+use minipod_proto::{Kind, Phase, Resource, claims, fill};
 
 use super::changes::{ServiceGroup, claims_of, job_failure};
 use super::stored::service_of;
@@ -19,6 +19,10 @@ use crate::waiting::WatchedObjects;
 
 /// The reasons with which a container waits after several failures. Only a release has a controller that judges them.
 const KEEPS_FAILING: [&str; 4] = ["CrashLoopBackOff", "ImagePullBackOff", "ErrImageNeverPull", "InvalidImageName"];
+/// The reasons with which a container waits until somebody removes the cause.
+const CANNOT_START: [&str; 3] = ["CreateContainerConfigError", "CreateContainerError", "ErrImagePull"];
+/// How long a Job may be blocked. A release has the same time.
+const BLOCKED_AT_MOST: Duration = Duration::from_secs(30);
 
 /// The workloads and the pods of a project.
 #[derive(Clone, Default)]
@@ -26,6 +30,8 @@ pub struct WatchedProject {
     pub deployments: WatchedObjects,
     pub jobs: WatchedObjects,
     pub pods: WatchedObjects,
+    /// Those of the namespace. Empty without a Job, or without the right to read them.
+    pub events: WatchedObjects,
 }
 
 impl WatchedProject {
@@ -47,6 +53,39 @@ impl WatchedProject {
                 None if workload.kind_of() == Some(Kind::Job) => owner.uid == meta.uid,
                 None => service_of(pod.meta()) == Some(meta.name.as_str()),
             }
+        })
+    }
+
+    /// The newest event of an object, if it is a warning. Only events tell of a refused pod or a failed mount.
+    fn last_warning(&self, uid: &str) -> Option<&Event> {
+        let events = self.events.by_name.values().filter_map(|listed| match &listed.kind {
+            Some(object::Kind::Event(event)) => Some((listed.meta().resource_version.parse::<i64>().ok(), event)),
+            _ => None,
+        });
+        // The scheduler's event may arrive after those of the node.
+        let own = events.filter(|(_, event)| {
+            event.reason != "Scheduled" && event.involved_object.as_ref().is_some_and(|about| about.uid == uid)
+        });
+        let (_, newest) = own.max_by_key(|(version, _)| *version)?;
+        (newest.r#type == "Warning").then_some(newest)
+    }
+
+    /// Why a Job can run no pod. `None` if a pod runs or is on its way.
+    fn obstacle(&self, job: &Object, pods: &[&Pod]) -> Option<String> {
+        let mut cause = None;
+        for pod in pods.iter().copied().filter(|pod| !pod.is_terminal()) {
+            if pod.phase() == Phase::Running || waits_with(pod, &[fill::AWAITS_UPLOAD]) {
+                return None;
+            }
+            cause = Some(if pod.node_name().is_none() || waits_with(pod, &CANNOT_START) {
+                trouble(&[pod])?
+            } else {
+                format!("pod {} cannot start: {}", pod.name(), self.last_warning(pod.uid())?.message)
+            });
+        }
+        cause.or_else(|| match self.last_warning(&job.meta().uid) {
+            Some(refusal) => Some(format!("gets no pod: {}", refusal.message)),
+            None => pods.is_empty().then(|| "has no pod yet".to_owned()),
         })
     }
 
@@ -94,6 +133,8 @@ pub enum GroupStage {
     /// Its objects are to be applied now.
     Due,
     Starting(String),
+    /// Something keeps a Job from running a pod.
+    Blocked(String),
     /// A container of its present template runs or has run.
     Started(String),
     /// All its new pods are ready, and the release has no verdict yet.
@@ -116,6 +157,7 @@ impl GroupStage {
             GroupStage::Done(text) => text,
             GroupStage::Waiting(text)
             | GroupStage::Starting(text)
+            | GroupStage::Blocked(text)
             | GroupStage::Started(text)
             | GroupStage::Failed(text)
             | GroupStage::Skipped(text) => text,
@@ -161,7 +203,7 @@ pub fn before_apply(
     }
 }
 
-/// The stage of a group that was applied `waited` ago.
+/// The stage of a group that was applied `waited` ago. For a Job, that is the time for which it has been blocked.
 pub fn after_apply(applied: &AppliedGroup, waited: Duration, project: &WatchedProject) -> GroupStage {
     let (written, watched) = (applied.workload.meta(), project.workloads(applied.workload.kind_of()));
     if watched.revision < written.resource_version.parse().unwrap_or(0) {
@@ -172,19 +214,23 @@ pub fn after_apply(applied: &AppliedGroup, waited: Duration, project: &WatchedPr
     };
     let pods: Vec<&Pod> = project.pods_of(workload).collect();
     if workload.kind_of() == Some(Kind::Job) {
-        of_job(workload, &pods)
+        of_job(workload, &pods, project, waited)
     } else {
         of_deployment(workload, &applied.needs, &pods, waited)
     }
 }
 
-fn of_job(job: &Object, pods: &[&Pod]) -> GroupStage {
+fn of_job(job: &Object, pods: &[&Pod], project: &WatchedProject, blocked_for: Duration) -> GroupStage {
     if fields::conditions(job).iter().any(|end| end.r#type == "Complete" && end.status == "True") {
         return GroupStage::Done("is complete");
     }
     match job_failure(job) {
         Some(cause) => GroupStage::Failed(format!("has failed: {}", trouble(pods).unwrap_or(cause))),
-        None => repeated_failure(pods).unwrap_or_else(|| under_way(pods, "is not complete yet".to_owned())),
+        None => repeated_failure(pods).unwrap_or_else(|| match project.obstacle(job, pods) {
+            None => under_way(pods, "is not complete yet".to_owned()),
+            Some(cause) if blocked_for < BLOCKED_AT_MOST => GroupStage::Blocked(cause),
+            Some(cause) => GroupStage::Failed(format!("cannot run for {} s: {cause}", BLOCKED_AT_MOST.as_secs())),
+        }),
     }
 }
 

@@ -1,5 +1,7 @@
 //! Tables for the decisions of `compose up`.
 
+mod faults;
+
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -148,6 +150,7 @@ fn watched(objects: impl IntoIterator<Item = Object>) -> WatchedProject {
         let place = match object.kind_of() {
             Some(Kind::Pod) => &mut project.pods,
             Some(Kind::Job) => &mut project.jobs,
+            Some(Kind::Event) => &mut project.events,
             _ => &mut project.deployments,
         };
         place.by_name.insert(object.meta().name.clone(), Arc::new(object));

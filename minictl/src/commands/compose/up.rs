@@ -5,9 +5,9 @@ use std::time::Duration;
 
 use clap::Args;
 use futures_util::stream::{self, StreamExt};
-use minipod_api_types::{HorizontalPodAutoscaler, Service};
+use minipod_api_types::HorizontalPodAutoscaler;
 use minipod_client::{ClientError, Query};
-use minipod_compose::{ComposePlan, PROJECT_LABEL, ServiceEntrance};
+use minipod_compose::{ComposePlan, PROJECT_LABEL};
 use minipod_compose_file::{ComposeOptions, ComposeProblems};
 use minipod_proto::Kind;
 use minipod_proto::v1::Object;
@@ -16,20 +16,17 @@ use super::changes::{ProjectChanges, ServiceChoice, ServiceGroup, find_same, nee
 use super::follow::ProjectWriter;
 use super::images::{self, ImageArgs};
 use super::stages::{GroupStage, WatchedProject};
-use super::{project, stored};
+use super::{addresses, project, stored};
 use crate::args::duration_or_unlimited;
 use crate::commands::apply;
 use crate::connection::Connection;
-use crate::console::{self, print, print_note, print_progress};
+use crate::console::{self, print_note, print_progress};
 use crate::error::{CliError, if_found};
-use crate::local::SitePorts;
-use crate::view::{entrances, text};
-use crate::{objects, sites, waiting};
+use crate::objects;
+use crate::view::text;
 
 /// The number of dry runs at a time. It hides the way to a distant API server, and leaves that server to others too.
 const CHECKS_AT_ONCE: usize = 8;
-/// How long `up` waits for the address of a LoadBalancer. One whose port is taken gets none.
-const ADDRESS_WAIT: Duration = Duration::from_secs(3);
 
 #[derive(Debug, Args)]
 pub struct ComposeUpArgs {
@@ -90,7 +87,7 @@ pub async fn run(connection: &Connection, project: ComposeOptions, options: &Com
         let name = objects::name(claim);
         print_note!("no service uses {name}. Its data stays until: minictl delete {name} -n {namespace}");
     }
-    print_entrances(connection, &plan, &choice, &watched).await
+    addresses::print_all(connection, (&plan, &choice), &stored, &watched).await
 }
 
 /// The names of the Deployments that have an autoscaler. Empty if the user may not list autoscalers.
@@ -207,38 +204,4 @@ async fn check_stages(
         writer.namespace
     );
     Err(CliError::failed(lines.join("\n"), hint))
-}
-
-async fn print_entrances(
-    connection: &Connection,
-    plan: &ComposePlan,
-    choice: &ServiceChoice,
-    watched: &WatchedProject,
-) -> Result<(), CliError> {
-    let (namespace, site_ports) = (&plan.namespace, SitePorts::of_cluster(&connection.client.servers()));
-    let mut nodes = watched.pods.by_name.values().filter_map(|pod| Some(pod.as_pod()?.status().host_ip.as_str()));
-    let node = nodes.find(|address| !address.is_empty()).unwrap_or("NODE");
-    for service in choice.services(plan) {
-        for entrance in &service.entrances {
-            let way = match entrance {
-                ServiceEntrance::Host { host, path } => sites::url(host, path, site_ports),
-                ServiceEntrance::Loopback { port, target } => {
-                    format!("minictl port-forward deployment/{} {port}:{target} -n {namespace}", service.workload)
-                }
-                ServiceEntrance::Published { service_object: name, .. } => {
-                    let address = waiting::within(
-                        connection,
-                        Kind::Service,
-                        (namespace, name),
-                        waiting::deadline(ADDRESS_WAIT),
-                        |stored| entrances::published(entrance, &Service::of(stored?), node),
-                    );
-                    let lack = || format!("a port has no address yet; see: minictl why service/{name} -n {namespace}");
-                    address.await?.unwrap_or_else(lack)
-                }
-            };
-            print(&format!("{}: {}\n", text::line(&service.name), text::line(&way)))?;
-        }
-    }
-    Ok(())
 }

@@ -1,0 +1,99 @@
+//! Checks that the published ports of a project are its own, and prints the address of each service.
+
+use std::time::Duration;
+
+use minipod_api_types::Service;
+use minipod_compose::{ComposePlan, ServiceEntrance};
+use minipod_proto::Kind;
+use minipod_proto::v1::Object;
+use tokio::time::sleep;
+
+use super::changes::{ServiceChoice, find_same};
+use super::stages::WatchedProject;
+use crate::connection::Connection;
+use crate::console::{print, print_warning};
+use crate::error::CliError;
+use crate::local::SitePorts;
+use crate::view::{entrances, text};
+use crate::{sites, waiting};
+
+/// How long the ports may take. A node needs up to 5 s to notice that a program has freed a port.
+const ADDRESS_WAIT: Duration = Duration::from_secs(10);
+/// The time for the nodes to refuse a further port of a Service. Until then, its status is about its earlier ports.
+const OBJECTION_TIME: Duration = Duration::from_secs(2);
+
+/// The address of a published port and a warning, or the reason why the port does not answer.
+pub fn checked_address(
+    entrance: &ServiceEntrance,
+    service: &Object,
+    node: &str,
+) -> Result<(String, Option<String>), String> {
+    let service = Service::of(service);
+    match (entrances::published(entrance, &service, node), entrances::port_conflict(&service)) {
+        (Some(address), None) => Ok((address, None)),
+        (Some(address), Some((why, true))) => Ok((address, Some(why.to_owned()))),
+        (_, Some((why, _))) => Err(why.to_owned()),
+        (None, None) => Err("no node and no load balancer answers at its ports".to_owned()),
+    }
+}
+
+/// Whether a stored LoadBalancer gets a port that it lacked.
+pub fn gets_further_port(stored: &[Object], planned: &Object) -> bool {
+    let Some(old) = find_same(stored, planned).filter(|old| old.kind_of() == Some(Kind::Service)) else { return false };
+    let (old, new) = (Service::of(old), Service::of(planned));
+    !old.status.load_balancer.ingress.is_empty()
+        && new.spec.ports.iter().any(|port| old.spec.ports.iter().all(|known| known.name != port.name))
+}
+
+/// Prints the addresses that work, and fails if a published port has none. `stored` are the objects from before `up`.
+pub async fn print_all(
+    connection: &Connection,
+    (plan, choice): (&ComposePlan, &ServiceChoice),
+    stored: &[Object],
+    watched: &WatchedProject,
+) -> Result<(), CliError> {
+    let (namespace, site_ports) = (&plan.namespace, SitePorts::of_cluster(&connection.client.servers()));
+    let mut nodes = watched.pods.by_name.values().filter_map(|pod| Some(pod.as_pod()?.status().host_ip.as_str()));
+    let node = nodes.find(|address| !address.is_empty()).unwrap_or("NODE");
+    if choice.objects(plan).any(|planned| gets_further_port(stored, planned)) {
+        sleep(OBJECTION_TIME).await;
+    }
+    let deadline = waiting::deadline(ADDRESS_WAIT);
+    let (mut failures, mut warnings, mut first_failed) = (Vec::new(), Vec::new(), None);
+    for service in choice.services(plan) {
+        let about = |why: &str| text::line(&format!("service {}: {why}", service.name)).into_owned();
+        for entrance in &service.entrances {
+            let way = match entrance {
+                ServiceEntrance::Host { host, path } => sites::url(host, path, site_ports),
+                ServiceEntrance::Loopback { port, target } => {
+                    format!("minictl port-forward deployment/{} {port}:{target} -n {namespace}", service.workload)
+                }
+                ServiceEntrance::Published { service_object: name, .. } => {
+                    let mut lack = "its Service cannot be read".to_owned();
+                    let found = waiting::within(connection, Kind::Service, (namespace, name), deadline, |object| {
+                        checked_address(entrance, object?, node).map_err(|why| lack = why).ok()
+                    })
+                    .await?;
+                    let Some((address, warning)) = found else {
+                        failures.push(about(&lack));
+                        first_failed.get_or_insert(name);
+                        continue;
+                    };
+                    warnings.extend(warning.as_deref().map(about));
+                    address
+                }
+            };
+            print(&format!("{}: {}\n", text::line(&service.name), text::line(&way)))?;
+        }
+    }
+    // The ports of a Service share its condition.
+    warnings.dedup();
+    failures.dedup();
+    for warning in warnings {
+        print_warning!("{warning}");
+    }
+    let Some(name) = first_failed else { return Ok(()) };
+    let hint =
+        format!("free the port or choose another, and run `up` again; see: minictl why service/{name} -n {namespace}");
+    Err(CliError::failed(failures.join("\n"), hint))
+}

@@ -1,0 +1,118 @@
+//! Tables for all that must not happen out of turn, or go wrong in silence.
+
+use std::time::Duration;
+
+use minipod_compose::PlannedService;
+use minipod_proto::Kind;
+use minipod_proto::v1::Object;
+use serde_json::json;
+
+use super::{DB, MIGRATE, WEB, named, names, patched, plan, pod, stored_by, variant, watched};
+use crate::commands::compose::addresses::{checked_address, gets_further_port};
+use crate::commands::compose::build_order;
+use crate::commands::compose::changes::{ProjectChanges, ServiceChoice};
+use crate::commands::compose::stages::{AppliedGroup, after_apply};
+
+#[test]
+fn each_service_gets_a_shared_content_in_its_own_turn() {
+    let settings = "\nconfigs: {key: {content: a}}";
+    for (section, object) in [("secrets", "secret/NAME-secret-key"), ("configs", "configmap/NAME-config-key")] {
+        let [migrate, web] = [MIGRATE, WEB].map(|service| service.replace("app", &format!("app, {section}: [key]")));
+        let plan = plan(&[DB, &migrate, &format!("{web}{settings}")]);
+        let changes = ProjectChanges::decide(&plan, &ServiceChoice::new(&plan, &[], true), &[], false);
+        assert_eq!((names(&changes.first).as_str(), changes.groups.len()), ("", 3));
+        for group in &changes.groups[1..] {
+            let mut sources = group.needs.clone();
+            sources.retain(|object| matches!(object.kind_of(), Some(Kind::ConfigMap | Kind::Secret)));
+            assert_eq!(names(&sources), object.replace("NAME", &group.title));
+        }
+    }
+}
+
+#[test]
+fn only_a_port_that_answers_has_an_address() {
+    const ONE_PORT: &str = "web: {image: app, ports: ['8080:80']}";
+    let (plan, service) = (plan(&[ONE_PORT]), named(&stored_by(&[ONE_PORT]), "service/web-published"));
+    let (listed, none) = (json!([{"ip": "192.0.2.1"}]), json!([]));
+    let conflict = |reason| json!([{"type": "PortConflict", "status": "True", "reason": reason, "message": "busy"}]);
+    let url = |warning: Option<&str>| Ok(("http://192.0.2.1:8080/".to_owned(), warning.map(str::to_owned)));
+    for (ingress, conditions, expected) in [
+        (&listed, none.clone(), url(None)),
+        (&listed, conflict("PortTakenOnSomeNodes"), url(Some("busy"))),
+        (&listed, conflict("PortTaken"), Err("busy".to_owned())),
+        (&none, conflict("PortTaken"), Err("busy".to_owned())),
+        (&none, none.clone(), Err("no node and no load balancer answers at its ports".to_owned())),
+    ] {
+        let status = json!({"status": {"loadBalancer": {"ingress": ingress}, "conditions": conditions}});
+        assert_eq!(checked_address(&plan.services[0].entrances[0], &patched(&service, &status), "n"), expected);
+    }
+    let stored = [patched(&service, &json!({"status": {"loadBalancer": {"ingress": listed}}}))];
+    for (ports, expected) in [("8080:81", false), ("8081:80", true), ("8080:80/udp", true)] {
+        let planned = named(&stored_by(&[&ONE_PORT.replace("8080:80", ports)]), "service/web-published");
+        assert_eq!(gets_further_port(&stored, &planned), expected, "{ports}");
+    }
+}
+
+#[test]
+fn a_blocked_job_fails_after_30_s_with_its_cause() {
+    let job = patched(&named(&stored_by(&[DB, MIGRATE, WEB]), "job/migrate"), &json!({"metadata": {"uid": "j"}}));
+    let waits = |reason: &str| {
+        let owners = json!([{"kind": "Job", "name": "migrate", "uid": "j", "controller": true}]);
+        let patch = json!({"metadata": {"uid": "p", "ownerReferences": owners}, "status": {"phase": "Pending"}});
+        patched(&pod("migrate", ("Job", "migrate"), &json!({"waiting": {"reason": reason}})), &patch)
+    };
+    let event = |uid: &str, kind: &str, version: &str| {
+        let metadata = json!({"name": version, "resourceVersion": version});
+        let json = json!({"metadata": metadata, "involvedObject": {"uid": uid}, "type": kind, "message": "the cause"});
+        Object::from_json(Kind::Event, json).expect("an event")
+    };
+    let no_room = json!([{"type": "PodScheduled", "status": "False", "message": "no room"}]);
+    let no_node = json!({"spec": {"nodeName": null}, "status": {"containerStatuses": null, "conditions": no_room}});
+    let starts = waits("ContainerCreating");
+    let failed = patched(&starts, &json!({"status": {"phase": "Failed"}}));
+    for (objects, cause) in [
+        (vec![], Some("has no pod")),
+        (vec![event("j", "Warning", "1")], Some("gets no pod: the cause")),
+        (vec![failed.clone(), event("j", "Warning", "1")], Some("gets no pod: the cause")),
+        (vec![patched(&starts, &no_node)], Some("has no node: no room")),
+        (vec![waits("CreateContainerConfigError")], Some("CreateContainerConfigError")),
+        (vec![waits("ErrImagePull")], Some("ErrImagePull")),
+        (vec![starts.clone(), event("p", "Warning", "1")], Some("pod p cannot start: the cause")),
+        (vec![starts.clone(), event("p", "Warning", "9"), event("p", "Normal", "10")], None),
+        (vec![starts, event("j", "Warning", "1")], None),
+        (vec![failed], None),
+    ] {
+        let project = watched(objects.into_iter().chain([job.clone()]));
+        let applied = AppliedGroup { workload: job.clone(), needs: Vec::new() };
+        let stages = [29, 30].map(|seconds| after_apply(&applied, Duration::from_secs(seconds), &project));
+        let expected = if cause.is_some() { ["Blocked", "Failed"] } else { ["Starting"; 2] };
+        assert_eq!(stages.each_ref().map(variant), expected, "{stages:?}");
+        assert!(stages[1].text().contains(cause.unwrap_or_default()), "{stages:?}");
+    }
+}
+
+#[test]
+fn a_build_follows_the_builds_of_its_contexts() {
+    let on = |name: &str, base: &str| {
+        format!("{name}: {{build: {{context: ., additional_contexts: {{base: 'service:{base}'}}}}}}")
+    };
+    let (a, b, c) = (on("a", "b"), on("b", "c"), "c: {build: ., image: base}");
+    let (circle, shared) = (on("c", "a"), "b: {image: base}");
+    // The services to build, and those whose images this machine lacks besides.
+    for (services, wanted, missing, expected) in [
+        (&[a.as_str(), &b, c][..], "abc", "", "c b a"),
+        (&[&a, &b, c], "a", "bc", "c b a"),
+        (&[&a, &b, c], "a", "c", "a"),
+        (&[&a, shared, c], "ac", "", "c a"),
+        (&[&a, &b, &circle], "abc", "", "the build of c has the context \"a\", which needs that build first"),
+        (&[&a], "a", "", "the build of a has the context \"b\", which is no active service"),
+    ] {
+        let all = plan(services).services;
+        let wanted = Vec::from_iter(all.iter().filter(|service| wanted.contains(&service.name)));
+        let found = match build_order::of(&wanted, &all, &|service: &PlannedService| missing.contains(&service.name)) {
+            Ok(order) => Vec::from_iter(order.iter().map(|service| service.name.as_str())).join(" "),
+            Err(error) => error.sentence(),
+        };
+        assert_eq!(found, expected);
+    }
+}
