@@ -1,5 +1,5 @@
 //! The benchmark `compose`: `up` of three services and the release of one, with minictl and with Docker Compose in
-//! turns. Both get the same file and the same image.
+//! turns. Both get the same file and the same image, and both wait until all services are healthy.
 
 use std::net::{Ipv4Addr, SocketAddr};
 use std::path::Path;
@@ -18,16 +18,19 @@ use super::{figure, millis, one_node, percentile};
 const ROUNDS: usize = 11;
 /// The pause between two requests to `web`. It limits the precision of the figures.
 const REQUEST_PAUSE: Duration = Duration::from_millis(5);
+/// The pause before the release, on both sides. minipod watches a first start for 5 s after `up` has ended, and a change
+/// in that time would wait for the rest.
+const REST: Duration = Duration::from_secs(6);
 
 const FILE: &str = r#"x-server: &server
   image: minipod.local/busybox:latest
   restart: unless-stopped
   command: [sh, -c, "trap exit TERM; echo version-$$VERSION >/tmp/index.html; httpd -f -p 8080 -h /tmp & wait"]
+  healthcheck: {test: [CMD, wget, -qO-, "http://127.0.0.1:8080/"], interval: 1s, timeout: 1s, retries: 1}
 services:
   db:
     <<: *server
     volumes: ["data:/data"]
-    healthcheck: {test: [CMD, wget, -qO-, "http://127.0.0.1:8080/"], interval: 1s}
   cache:
     <<: *server
   web:
@@ -36,14 +39,14 @@ services:
     ports: ["${PUBLISHED}:8080"]
     depends_on:
       db: {condition: service_healthy}
-      cache: {condition: service_started}
+      cache: {condition: service_healthy}
 volumes:
   data:
 "#;
 
 #[derive(Debug, Args)]
 pub struct Flags {
-    /// The program of Docker Compose [default: Docker's plugin, else docker-compose].
+    /// The program of Docker Compose, from version 2 [default: Docker's plugin, else docker-compose].
     #[arg(long, value_name = "PROGRAM")]
     peer: Option<String>,
 }
@@ -78,7 +81,7 @@ impl Side {
     fn up(&self, dir: &Path, version: u8) -> Result<[f64; 2], String> {
         let (start, wanted) = (Instant::now(), format!("version-{version}"));
         std::thread::scope(|scope| {
-            let command = scope.spawn(|| self.compose(dir, version, &["up", "-d"]).map(|()| start.elapsed()));
+            let command = scope.spawn(|| self.compose(dir, version, &["up", "-d", "--wait"]).map(|()| start.elapsed()));
             let mut answered = None;
             while answered.is_none() && start.elapsed() < PATIENCE {
                 std::thread::sleep(REQUEST_PAUSE);
@@ -91,7 +94,10 @@ impl Side {
     }
 
     fn round(&mut self, dir: &Path) -> Result<(), String> {
-        let measured = self.up(dir, 1).and_then(|first| Ok([first, self.up(dir, 2)?]));
+        let measured = self.up(dir, 1).and_then(|first| {
+            std::thread::sleep(REST);
+            Ok([first, self.up(dir, 2)?])
+        });
         self.compose(dir, 2, &["down", "--volumes"])?;
         for ((_, times), time) in self.times.iter_mut().zip(measured?.as_flattened()) {
             times.push(*time);
@@ -110,6 +116,9 @@ pub async fn run(flags: &Flags) -> Result<(), String> {
         None => vec!["docker-compose"],
     };
     eprint!("the peer: {}", output_of(Command::new(peer[0]).args(&peer[1..]).arg("version"))?);
+    if !output_of(Command::new(peer[0]).args(&peer[1..]).args(["up", "--help"]))?.contains("--wait") {
+        return Err(format!("{} lacks `up --wait`: name Docker Compose version 2 with --peer", peer.join(" ")));
+    }
 
     let (cluster, port) = (one_node().await, free_port());
     let (minictl, node) = (bin_dir().join("minictl").display().to_string(), cluster.local.names().node_ip(0));
