@@ -14,12 +14,12 @@ use minipod_cluster_images::{
 };
 use minipod_component_base::lock;
 use minipod_proto::{
-    features,
+    Kind, features,
     v1::{
         AgentHello, AgentMessage, BlobLossReport, ClusterImageLoadRequest, ClusterImageLoadStart,
-        ClusterImageLoadSummary, ImageListResponse, ImageLoadResponse, ImageRemoveRequest, OpenStream, ReadBlobRequest,
-        TunnelEnd, TunnelFrame, UpdateRequest, agent_message, cluster_image_load_news::News,
-        cluster_image_load_request::Message, cluster_image_load_start::File,
+        ClusterImageLoadSummary, Document, ImageInfo, ImageListResponse, ImageLoadResponse, ImageRemoveRequest,
+        ImageSaveRequest, OpenStream, ReadBlobRequest, TunnelEnd, TunnelFrame, UpdateRequest, agent_message,
+        cluster_image_load_news::News, cluster_image_load_request::Message, cluster_image_load_start::File,
         cluster_images_client::ClusterImagesClient, image_blobs_client::ImageBlobsClient, images_client::ImagesClient,
         nodes_client::NodesClient, open_stream::Request, server_message, tunnel_frame::Frame,
     },
@@ -56,6 +56,8 @@ struct FakeNode {
     /// The last digit of the id that the table had for the name, when each pod came.
     seen_by_pods: Vec<Option<char>>,
     unpacked: String,
+    /// The last digit of the id of the unpacked image that has the name.
+    named: Option<char>,
 }
 
 type SharedNode = Arc<Mutex<FakeNode>>;
@@ -99,6 +101,14 @@ async fn serve(mut client: NodesClient<Channel>, open: OpenStream, node: SharedN
     let mut inbound = inbound.into_inner();
     let (answer, code) = match open.request {
         Some(Request::ImageWork(json)) => work(ImageWork::decode(&json).expect("an order"), &mut inbound, &node).await,
+        Some(Request::ImageSave(_)) => match lock(&node).named {
+            Some(digit) => (Some(Frame::Data(content(digit))), Code::Ok),
+            None => (None, Code::NotFound),
+        },
+        Some(Request::ImageList(_)) => {
+            let info = |digit| ImageInfo { names: vec![NAME.into()], digest: digest(digit), ..ImageInfo::default() };
+            (Some(Frame::Images(ImageListResponse { images: Vec::from_iter(lock(&node).named.map(info)) })), Code::Ok)
+        }
         _ => (Some(Frame::Images(ImageListResponse::default())), Code::Ok),
     };
     for frame in answer.into_iter().chain([Frame::End(TunnelEnd { code: code as i32, message: "fake".into() })]) {
@@ -147,6 +157,7 @@ async fn work(order: ImageWork, inbound: &mut Streaming<TunnelFrame>, node: &Sha
         }
         ImageWork::Provide { version, .. } => {
             node.unpacked.push(digit_of(&version.id));
+            node.named = Some(digit_of(&version.id));
             (Some(Frame::ImageLoaded(ImageLoadResponse::default())), Code::Ok)
         }
     }
@@ -204,6 +215,14 @@ async fn read(server: &Server, digit: char) -> Result<Bytes, Status> {
         bytes.extend(chunk.data);
     }
     Ok(bytes.into())
+}
+
+/// The last digit of the saved image's id.
+async fn save(server: &Server, nodes: &[&str]) -> Result<char, Status> {
+    let nodes = nodes.iter().map(|&node| node.to_owned()).collect();
+    let request = ImageSaveRequest { nodes, image: "web:1".into(), images: Vec::new() };
+    let mut chunks = ImagesClient::new(server.channel().await).save(request).await?.into_inner();
+    Ok(chunks.message().await?.expect("a chunk").data[0].into())
 }
 
 async fn report_loss(server: &Server, node: &str) {
@@ -325,6 +344,61 @@ async fn a_version_stays_for_its_architecture_and_for_a_pod_that_runs_it() {
         assert!(error.ends_with(refusal), "{phase}: {error}");
         assert_eq!(stored(server).await.is_ok(), phase == "Running", "{phase}: {error}");
     }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_load_avoids_broken_disks() {
+    let cluster = Cluster::start().await;
+    let server = &cluster.server;
+    let [a, b, _c] = [join(server, "a", 900).await, join(server, "b", 800).await, join(server, "c", 700).await];
+    lock(&a).has_broken_disk = true;
+    let failure = try_load(server, "12", true, usize::MAX).await.expect_err("the upload cannot be repeated");
+    assert_eq!((failure.code(), failure.message()), (Code::Internal, "node a: fake"));
+    assert_eq!(load(server, "12", true).await.1.images[0].keepers.concat(), "bc");
+
+    // Node b lacks the least, and fails before the upload, when it gets a blob from c.
+    lock(&a).has_broken_disk = false;
+    lock(&b).has_broken_disk = true;
+    lock(&b).blobs = BTreeSet::from(['1', '3', '4']);
+    assert_eq!(load(server, "12345", true).await.1.images[0].keepers.concat(), "ac");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn save_gives_the_clusters_image_and_rm_spares_that_of_a_stopped_workload() {
+    let cluster = Cluster::start().await;
+    let server = &cluster.server;
+    let [a, b] = [join(server, "a", 900).await, join(server, "b", 800).await];
+    lock(&a).named = Some('e');
+    assert_eq!(save(server, &[]).await.expect("the cluster has none"), 'e');
+    load(server, "1", true).await;
+    for _ in 0..2 {
+        assert_eq!(save(server, &[]).await.expect("b unpacks it once"), '1');
+        assert_eq!([&a, &b].map(|node| lock(node).unpacked.clone()), ["", "1"]);
+    }
+    assert_eq!(save(server, &["a"]).await.expect("the node's own"), 'e');
+    lock(&b).named = Some('f');
+    let refusal = save(server, &[]).await.expect_err("each node has its own");
+    assert!(refusal.message().contains("has another image of that name"), "{refusal}");
+
+    let mut workload = Document::empty(Kind::Deployment);
+    let meta = workload.metadata.get_or_insert_default();
+    (meta.namespace, meta.name) = ("default".into(), "web".into());
+    meta.annotations.insert("minipod.dev/sleep-after".into(), "1m".into());
+    meta.annotations.insert("minipod.dev/sleep-depth".into(), "Stop".into());
+    workload.set_content(serde_json::json!({
+        "spec": {"replicas": 1, "selector": {"matchLabels": {"app": "web"}}, "template": {
+            "metadata": {"labels": {"app": "web"}}, "spec": {"containers": [{"name": "app", "image": "web:1"}]}}},
+        "status": {"conditions": [
+            {"type": "Sleeping", "status": "True", "reason": "Stopped", "lastTransitionTime": "2026-01-01T00:00:00Z"}]},
+    }));
+    let mut objects = server.objects().await;
+    objects.create(create(workload.clone())).await.expect("created");
+    objects.update_status(UpdateRequest { object: Some(workload.into()), dry_run: false }).await.expect("stopped");
+    let request = ImageRemoveRequest { nodes: Vec::new(), images: vec!["web:1".into()] };
+    let removed = ImagesClient::new(server.channel().await).remove(request).await;
+    let error = removed.expect("an answer").into_inner().nodes.remove(0).error;
+    assert!(error.ends_with("a stopped workload needs it: Deployment default/web"), "{error}");
+    stored(server).await.expect("the image stays");
 }
 
 #[tokio::test(flavor = "multi_thread")]

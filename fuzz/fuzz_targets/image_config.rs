@@ -1,14 +1,17 @@
 //! Fuzzes an image's config and the lookup of its users. The store may accept or refuse the image, but must keep
 //! nothing of a refused one.
 //!
-//! An input consists of four texts, separated by NUL bytes: the config, a user, and the image's `/etc/passwd` and
-//! `/etc/group`. Because inputs are texts, people can read and write the seed files.
+//! An input consists of five texts, separated by NUL bytes: the config, a user, the image's `/etc/passwd` and
+//! `/etc/group`, and an index, whose architectures a keeper walks through. Because inputs are texts, people can read and
+//! write the seed files.
 #![no_main]
 
 mod common;
 
 use common::digest;
 use libfuzzer_sys::fuzz_target;
+use minipod_cluster_images::{ArchiveFile, ImageBlob};
+use minipod_nodeagent_image::{LoadOptions, cluster::ClusterImageStore};
 
 /// In the config, this stands for the layer's digest, which the fuzzer could not guess.
 const LAYER: &str = "sha256:LAYER";
@@ -28,8 +31,18 @@ fn tar(files: &[(&str, &[u8])]) -> Vec<u8> {
     archive.into_inner().expect("in memory")
 }
 
+/// Lets a keeper describe an archive for all its architectures.
+fn describe(archive: &[u8]) {
+    let node = common::Node::new();
+    let keeper = ClusterImageStore::open(node.store.clone(), "keeper".into()).expect("a store");
+    let blob = ImageBlob { digest: digest(archive), bytes: archive.len() as u64 };
+    keeper.blobs.receive(std::slice::from_ref(&blob), archive).expect("stored");
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_time().build().expect("a runtime");
+    let _ = runtime.block_on(keeper.describe(vec![ArchiveFile { path: String::new(), blob }], LoadOptions::default()));
+}
+
 fuzz_target!(|input: &[u8]| {
-    let mut texts = input.splitn(4, |byte| *byte == 0);
+    let mut texts = input.splitn(5, |byte| *byte == 0);
     let mut next = || texts.next().unwrap_or_default();
     let (config, user, passwd, group) = (next(), next(), next(), next());
     let layer = tar(&[("etc/passwd", passwd), ("etc/group", group)]);
@@ -50,15 +63,21 @@ fuzz_target!(|input: &[u8]| {
     });
     let index = index.to_string();
     let blob = |content: &[u8]| format!("blobs/sha256/{}", &digest(content)["sha256:".len()..]);
-    let archive = tar(&[
-        ("oci-layout", br#"{"imageLayoutVersion":"1.0.0"}"#),
-        ("index.json", index.as_bytes()),
-        (&blob(manifest.as_bytes()), manifest.as_bytes()),
-        (&blob(&config), &config),
-        (&blob(&layer), &layer),
-    ]);
+    let archive_with = |index: &str| {
+        tar(&[
+            ("oci-layout", br#"{"imageLayoutVersion":"1.0.0"}"#),
+            ("index.json", index.as_bytes()),
+            (&blob(manifest.as_bytes()), manifest.as_bytes()),
+            (&blob(&config), &config),
+            (&blob(&layer), &layer),
+        ])
+    };
+    let own_index = String::from_utf8_lossy(next()).replace("sha256:MANIFEST", &digest(manifest.as_bytes()));
+    if !own_index.is_empty() {
+        describe(&archive_with(&own_index.replace("SIZE", &manifest.len().to_string())));
+    }
     let node = common::Node::new();
-    for image in node.load(&archive, minipod_nodeagent_image::LoadKind::Auto) {
+    for image in node.load(&archive_with(&index), minipod_nodeagent_image::LoadKind::Auto) {
         let _ = node.store.resolve_user(&image, &image.config.user);
         if let Ok(user) = std::str::from_utf8(user) {
             let _ = node.store.resolve_user(&image, user);

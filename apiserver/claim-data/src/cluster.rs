@@ -91,7 +91,7 @@ impl Cluster {
     }
 
     pub(crate) fn image_keepers(&self) -> ImageKeepers {
-        ImageKeepers { registry: Arc::clone(&self.chain.registry), tunnels: Arc::clone(&self.tunnels) }
+        ImageKeepers::new(&self.chain.registry, &self.tunnels)
     }
 
     pub(crate) fn now_ms(&self) -> i64 {

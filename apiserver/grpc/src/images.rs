@@ -12,7 +12,7 @@ use minipod_apiserver_tunnels::{Tunnel, Tunnels, frame};
 use minipod_apiserver_write::registry::Registry;
 use minipod_component_base::grpc_service;
 use minipod_proto::{
-    Kind,
+    Kind, images,
     v1::{
         ImageChunk, ImageInfo, ImageListRequest, ImageListSummary, ImageLoadRequest, ImageLoadStart, ImageLoadSummary,
         ImagePruneRequest, ImagePullNews, ImagePullRequest, ImageRemoveRequest, ImageSaveRequest, TunnelEnd,
@@ -63,7 +63,36 @@ impl ImagesApi {
     }
 
     fn keepers(&self) -> ImageKeepers {
-        ImageKeepers { registry: Arc::clone(&self.registry), tunnels: Arc::clone(&self.tunnels) }
+        ImageKeepers::new(&self.registry, &self.tunnels)
+    }
+
+    /// Leaves out the nodes on which one of the references names another image than it does in the cluster. A save must
+    /// neither give that image, nor take its name away.
+    async fn without_namesakes(&self, nodes: Vec<String>, references: &[String]) -> Result<Vec<String>, Status> {
+        let ids = self.keepers().ids_of(references);
+        if ids.is_empty() {
+            return Ok(nodes);
+        }
+        let is_namesake = |own: &ImageInfo| {
+            own.names.iter().filter_map(|name| ids.get(&images::key(name))).any(|ids| !ids.contains(&own.digest))
+        };
+        let lists = self.ask_all(nodes, &RequestKind::ImageList(ImageListRequest::default()), LIST_TIMEOUT).await;
+        let (mut fitting, mut why) = (Vec::new(), String::new());
+        for image_list_summary::PerNode { node, images, error } in lists.nodes {
+            if !error.is_empty() {
+                why = format!("node {node}: {error}");
+            } else if images.iter().any(is_namesake) {
+                why = format!(
+                    "node {node} has another image of that name; save that one with --node {node}, or load the cluster's again"
+                );
+            } else {
+                fitting.push(node);
+            }
+        }
+        if fitting.is_empty() {
+            return Err(Status::failed_precondition(format!("no ready node can give the cluster's image: {why}")));
+        }
+        Ok(fitting)
     }
 
     /// Begins to save an image from a node, and waits for the first bytes. Until they arrive, the caller can still try
@@ -206,7 +235,10 @@ impl ImagesApi {
         };
         let references = if several.is_empty() { vec![image.clone()] } else { several.clone() };
         let node_request = RequestKind::ImageSave(ImageSaveRequest { nodes: Vec::new(), image, images: several });
-        let nodes = self.ready_nodes(&request.nodes)?;
+        let mut nodes = self.ready_nodes(&request.nodes)?;
+        if request.nodes.is_empty() {
+            nodes = self.without_namesakes(nodes, &references).await?;
+        }
         // The last attempt is with a node that has just unpacked the images of the cluster.
         for node in nodes.iter().cloned().map(Some).chain([None]) {
             let node = match node {

@@ -3,10 +3,12 @@
 use std::{
     cmp::Reverse,
     collections::{HashMap, HashSet},
+    time::{Duration, Instant},
 };
 
 use futures_util::future::{BoxFuture, join_all};
 use minipod_cluster_images::{ClusterImage, ImageBlob, ImageVersion, WANTED_COPIES};
+use minipod_component_base::lock;
 use minipod_decisions::cluster_images::{KeeperState, settle};
 use tonic::{Code, Status};
 
@@ -17,6 +19,11 @@ use crate::{
 
 /// The number of nodes that are asked for their room at a time. A large cluster has no need to ask all.
 const ASKED_NODES: usize = 8;
+/// For this long, a node whose disk has failed is the last choice among those with room.
+const DISK_DISTRUST: Duration = Duration::from_secs(3_600);
+
+/// Supplies the bytes of a blob that no node has.
+type BlobOpener<'a> = &'a (dyn Fn(&ImageBlob) -> BlobStream + Sync);
 
 pub(crate) fn total_bytes<'a>(blobs: impl IntoIterator<Item = &'a ImageBlob>) -> u64 {
     blobs.into_iter().map(|blob| blob.bytes).fold(0, u64::saturating_add)
@@ -29,8 +36,19 @@ impl NodeStock {
 }
 
 impl ImageKeepers {
-    /// Asks some of the nodes for these blobs, and returns the answers, that of the best keeper first: it has room, is
-    /// not cordoned, and lacks the least.
+    /// Remembers a node's answer if it is an error of the disk.
+    pub(crate) fn note_failure(&self, node: &str, answer: &Status) {
+        if answer.code() == Code::Internal {
+            lock(&self.disk_failures).insert(node.to_owned(), Instant::now());
+        }
+    }
+
+    fn disk_failed_at(&self, node: &str) -> Option<Instant> {
+        lock(&self.disk_failures).get(node).copied().filter(|time| time.elapsed() < DISK_DISTRUST)
+    }
+
+    /// Asks some of the nodes for these blobs, and returns the answers, that of the best keeper first: it has room and
+    /// a sound disk, is not cordoned, and lacks the least.
     pub(crate) async fn survey(&self, mut nodes: Vec<String>, blobs: &[ImageBlob]) -> Result<Vec<NodeStock>, Status> {
         let mut kept = HashMap::<String, HashSet<ImageBlob>>::new();
         for version in self.images().iter().flat_map(|image| &image.status.versions) {
@@ -40,7 +58,9 @@ impl ImageKeepers {
         let is_cordoned = |node: &str| states.get(node) != Some(&KeeperState::Fit);
         let kept_by = |node: &str| kept.get(node).unwrap_or(&nothing);
         let shared = |node: &str| Reverse(total_bytes(blobs.iter().filter(|blob| kept_by(node).contains(blob))));
-        nodes.sort_by_cached_key(|node| (shared(node), is_cordoned(node), total_bytes(kept_by(node))));
+        nodes.sort_by_cached_key(|node| {
+            (self.disk_failed_at(node), shared(node), is_cordoned(node), total_bytes(kept_by(node)))
+        });
         let (mut stocks, mut refusal) = (Vec::new(), Status::unavailable("no ready node can keep an image"));
         for asked in nodes.chunks(ASKED_NODES) {
             for (node, answer) in asked.iter().zip(join_all(asked.iter().map(|node| self.stock(node, blobs))).await) {
@@ -55,7 +75,15 @@ impl ImageKeepers {
         }
         stocks.sort_by_cached_key(|stock| {
             let (node, bytes) = (&stock.node, total_bytes(&stock.missing));
-            (!stock.has_room(), bytes > 0 && is_cordoned(node), bytes, shared(node), Reverse(stock.room_bytes))
+            let failed_at = self.disk_failed_at(node);
+            (
+                !stock.has_room(),
+                failed_at,
+                bytes > 0 && is_cordoned(node),
+                bytes,
+                shared(node),
+                Reverse(stock.room_bytes),
+            )
         });
         if stocks.is_empty() { Err(refusal) } else { Ok(stocks) }
     }
@@ -85,6 +113,38 @@ impl ImageKeepers {
                     return Err(of_node(&stock.node, &error));
                 }
                 Err(error) => left.push((blob.clone(), error)),
+            }
+        }
+        Ok(left)
+    }
+
+    /// Gives the best node the blobs that other nodes or `open` have. If its disk fails, the next node with room takes its
+    /// place. Returns the node's stock from before, and the blobs that it still lacks.
+    pub(crate) async fn fill_best(
+        &self,
+        nodes: Vec<String>,
+        blobs: &[ImageBlob],
+        open: Option<BlobOpener<'_>>,
+    ) -> Result<(NodeStock, Vec<ImageBlob>), Status> {
+        let mut stocks = self.survey(nodes, blobs).await?;
+        loop {
+            let stock = stocks.remove(0);
+            match self.fill(&stock, open).await {
+                Ok(left) => return Ok((stock, left)),
+                Err(_) if self.disk_failed_at(&stock.node).is_some() && stocks.iter().any(NodeStock::has_room) => {}
+                Err(error) => return Err(error),
+            }
+        }
+    }
+
+    async fn fill(&self, stock: &NodeStock, open: Option<BlobOpener<'_>>) -> Result<Vec<ImageBlob>, Status> {
+        let mut left = Vec::new();
+        for (blob, _) in self.gather(stock, None).await? {
+            if let Some(open) = open {
+                let stored = self.put(&stock.node, std::slice::from_ref(&blob), open(&blob)).await;
+                stored.map_err(|error| of_node(&stock.node, &error))?;
+            } else {
+                left.push(blob);
             }
         }
         Ok(left)
@@ -132,14 +192,10 @@ impl ImageKeepers {
         &'a self,
         image: &'a ClusterImage,
         version: &'a ImageVersion,
-        open: &'a (dyn Fn(&ImageBlob) -> BlobStream + Sync),
+        open: BlobOpener<'a>,
     ) -> BoxFuture<'a, Result<bool, Status>> {
         Box::pin(async move {
-            let stock = self.survey(self.ready_nodes(), &version.blobs()).await?.swap_remove(0);
-            for (blob, _) in self.gather(&stock, None).await? {
-                let stored = self.put(&stock.node, std::slice::from_ref(&blob), open(&blob)).await;
-                stored.map_err(|error| of_node(&stock.node, &error))?;
-            }
+            let (stock, _) = self.fill_best(self.ready_nodes(), &version.blobs(), Some(open)).await?;
             self.record_copy(&image.metadata.name, version, &stock.node).await?;
             // The restore goes on at once, and the controller writes the conditions only after the second copy.
             let (states, now) = (self.states(), self.registry.now());

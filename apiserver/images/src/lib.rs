@@ -24,4 +24,4 @@ mod upkeep;
 pub use load::ImageLoad;
 pub use records::ImageKeepers;
 pub use transfer::BlobStream;
-pub use upkeep::{ImageUpkeep, OLD_VERSION_GRACE};
+pub use upkeep::ImageUpkeep;

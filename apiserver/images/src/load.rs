@@ -63,8 +63,7 @@ impl ImageLoad {
                 return Err(Status::unimplemented("no ready node can keep images for the cluster"));
             }
             let blobs = Vec::from_iter(BTreeSet::from_iter(files(&start).into_iter().map(|file| file.blob)));
-            let stock = keepers.survey(nodes, &blobs).await?.swap_remove(0);
-            let wanted = keepers.gather(&stock, None).await?.into_iter().map(|(blob, _)| blob).collect();
+            let (stock, wanted) = keepers.fill_best(nodes, &blobs, None).await?;
             Ok(ImageLoad { keepers, chain, start, node: stock.node, wanted })
         })
     }
@@ -93,7 +92,8 @@ impl ImageLoad {
         }
         let ClusterImageLoadStart { name, entrypoint, .. } = self.start.clone();
         let work = ImageWork::Describe { files: files(&self.start), name, entrypoint };
-        match self.keepers.ask(&self.node, (&work, UNPACK_TIMEOUT), ImageAnswer::in_frame).await? {
+        let answer = self.keepers.ask(&self.node, (&work, UNPACK_TIMEOUT), ImageAnswer::in_frame).await;
+        match answer.inspect_err(|error| self.keepers.note_failure(&self.node, error))? {
             ImageAnswer::Described(images) if !images.is_empty() => Ok(images),
             _ => Err(Status::internal("it has described no image")),
         }

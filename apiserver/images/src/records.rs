@@ -1,6 +1,10 @@
 //! Reads and writes the ClusterImages, which record the keepers of each blob.
 
-use std::sync::Arc;
+use std::{
+    collections::HashMap,
+    sync::{Arc, Mutex},
+    time::Instant,
+};
 
 use minipod_apiserver_storage::error::ApiError;
 use minipod_apiserver_tunnels::Tunnels;
@@ -16,9 +20,16 @@ pub struct ImageKeepers {
     pub registry: Arc<Registry>,
     /// Orders reach the agents through these.
     pub tunnels: Arc<Tunnels>,
+    /// When each node has last reported an error of its disk. Clones share this memory.
+    pub(crate) disk_failures: Arc<Mutex<HashMap<String, Instant>>>,
 }
 
 impl ImageKeepers {
+    /// Knows of no broken disk yet.
+    pub fn new(registry: &Arc<Registry>, tunnels: &Arc<Tunnels>) -> ImageKeepers {
+        ImageKeepers { registry: Arc::clone(registry), tunnels: Arc::clone(tunnels), disk_failures: Arc::default() }
+    }
+
     /// All ClusterImages in the cache.
     pub fn images(&self) -> Vec<ClusterImage> {
         self.images_with("")

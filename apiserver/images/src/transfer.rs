@@ -80,7 +80,7 @@ impl ImageKeepers {
         // The arm that ends first ends the transfer.
         tokio::select! {
             biased;
-            stored = tunnel.last_answer(|_| Some(())) => stored.map(drop),
+            stored = tunnel.last_answer(|_| Some(())) => stored.map(drop).inspect_err(|error| self.note_failure(node, error)),
             failed = feed => failed,
         }
     }

@@ -1,10 +1,12 @@
 //! Lets nodes fetch and unpack images of the cluster before a pod needs them.
 
+use std::collections::HashMap;
+
 use futures_util::future::BoxFuture;
 use minipod_cluster_images::{ImageVersion, ImageWork, version_for};
 use minipod_decisions::cluster_images::can_keep;
 use minipod_proto::{
-    Kind,
+    Kind, images,
     v1::{ImageInfo, Node, tunnel_frame::Frame},
 };
 use tonic::Status;
@@ -29,6 +31,19 @@ impl ImageKeepers {
         let work = ImageWork::Provide { image: image.to_owned(), version: version.clone() };
         let images_in = |frame| if let Frame::ImageLoaded(loaded) = frame { Some(loaded.images) } else { None };
         self.ask(node, (&work, UNPACK_TIMEOUT), images_in).await
+    }
+
+    /// The ids that each reference to an image of the cluster stands for, by the reference's [`images::key`].
+    pub fn ids_of(&self, references: &[String]) -> HashMap<String, Vec<String>> {
+        let mut ids = HashMap::<String, Vec<String>>::new();
+        for image in self.images() {
+            for reference in references {
+                for version in image.named_by(reference) {
+                    ids.entry(images::key(reference)).or_default().push(version.id.clone());
+                }
+            }
+        }
+        ids
     }
 
     /// Lets the first of the nodes that can do so unpack those of the references that are images of the cluster. Returns

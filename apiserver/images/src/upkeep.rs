@@ -1,8 +1,7 @@
-//! Repairs the copies of images, and drops their older versions. All times are of the monotonic clock, so a restart of
-//! the server only makes it wait longer.
+//! Repairs the copies of images, and drops their older versions.
 
 use std::{
-    collections::{BTreeSet, HashMap, HashSet},
+    collections::{BTreeSet, HashSet},
     sync::{Arc, Mutex},
     time::{Duration, Instant},
 };
@@ -13,52 +12,35 @@ use minipod_apiserver_storage::error::ApiError;
 use minipod_apiserver_write::events::Recorder;
 use minipod_cluster_images::{AVAILABLE, ClusterImage, ImageBlob, ImageVersion};
 use minipod_component_base::lock;
-use minipod_decisions::cluster_images::{KeeperState, KeeperStates, digests_in, next_keepers, settle, unneeded};
+use minipod_decisions::cluster_images::{ImageTimers, KeeperStates, digests_in, next_keepers, settle, version_key};
 use minipod_proto::{Kind, sidecars, templates, v1::ObjectMeta};
 use tonic::Status;
 
 use crate::ImageKeepers;
-
-/// An older version stays this long after the last object has named it. A client that loads a version and then names it
-/// in a workload has this time, and so has one that replaces a workload.
-pub const OLD_VERSION_GRACE: Duration = Duration::from_secs(600);
-/// A node that is not fit for so many grace periods is overdue: 5 minutes by default, which is enough for a reboot.
-const PATIENCE_IN_GRACES: u32 = 20;
-
-/// The name of a ClusterImage, and the id and the load of one of its versions.
-type VersionKey = (String, String, u64);
 
 /// The memory of the controller of images.
 pub struct ImageUpkeep {
     keepers: ImageKeepers,
     recorder: Recorder,
     node_grace: Duration,
-    /// Since when each node that is cordoned or not ready has been so.
-    unfit_since: Mutex<HashMap<String, Instant>>,
-    unneeded_since: Mutex<HashMap<VersionKey, Instant>>,
+    began: Instant,
+    timers: Mutex<ImageTimers>,
 }
 
 impl ImageUpkeep {
     /// `node_grace` is the time after which a silent node is not ready.
     pub fn new(keepers: ImageKeepers, recorder: Recorder, node_grace: Duration) -> ImageUpkeep {
-        ImageUpkeep { keepers, recorder, node_grace, unfit_since: Mutex::default(), unneeded_since: Mutex::default() }
+        ImageUpkeep { keepers, recorder, node_grace, began: Instant::now(), timers: Mutex::default() }
     }
 
     /// Forgets how long a node has been unfit, because its state has changed.
     pub fn forget_node(&self, node: &str) {
-        lock(&self.unfit_since).remove(node);
+        lock(&self.timers).forget_node(node);
     }
 
     fn states(&self) -> KeeperStates {
-        let (mut states, mut unfit_since) = (self.keepers.states(), lock(&self.unfit_since));
-        unfit_since.retain(|node, _| states.get(node).is_some_and(|state| state.is_temporary()));
-        for (node, state) in states.iter_mut().filter(|(_, state)| state.is_temporary()) {
-            let since = unfit_since.entry(node.clone()).or_insert_with(Instant::now);
-            if since.elapsed() >= self.node_grace * PATIENCE_IN_GRACES {
-                *state = if state.answers() { KeeperState::Leaving } else { KeeperState::Lost };
-            }
-        }
-        states
+        let states = self.keepers.states();
+        lock(&self.timers).mark_overdue(states, self.node_grace, self.began.elapsed())
     }
 
     /// Makes the missing copies of an image, and writes its conditions. Returns the pause after which that is due again
@@ -111,44 +93,29 @@ impl ImageUpkeep {
         Ok(image)
     }
 
-    /// Drops the older versions that no object has named since a call at least [`OLD_VERSION_GRACE`] ago. Returns whether
-    /// the cluster had older versions.
+    /// Drops the older versions that no object has named for long enough. Returns whether the cluster
+    /// had older versions.
     pub fn drop_old_versions(&self) -> BoxFuture<'_, Result<bool, ApiError>> {
         Box::pin(async move {
             self.keepers.registry.catch_up().await?;
             let images = self.keepers.images();
             if images.iter().flat_map(|image| &image.status.versions).all(|version| version.current) {
-                lock(&self.unneeded_since).clear();
+                // This ends the timers of versions that are current again.
+                lock(&self.timers).due_versions(&images, &HashSet::new(), self.began.elapsed());
                 return Ok(false);
             }
             let cache = Arc::clone(&self.keepers.registry.cache);
             // The search decodes every pod.
             let named = tokio::task::spawn_blocking(move || named_digests(&cache)).await;
             let named = named.map_err(|_| ApiError::Unavailable("the API server is ending".to_owned()))?;
-            let due = self.due_versions(&images, &named);
+            let due = lock(&self.timers).due_versions(&images, &named, self.began.elapsed());
             for name in BTreeSet::from_iter(due.iter().map(|(name, ..)| name)) {
-                let stays = |version: &ImageVersion| version.current || !due.contains(&key_of(name, version));
+                let stays = |version: &ImageVersion| version.current || !due.contains(&version_key(name, version));
                 self.keepers.edit(name, &mut |image| image.status.versions.retain(stays)).await?;
             }
             Ok(true)
         })
     }
-
-    fn due_versions(&self, images: &[ClusterImage], named: &HashSet<String>) -> HashSet<VersionKey> {
-        let mut since = lock(&self.unneeded_since);
-        let earlier = std::mem::take(&mut *since);
-        for image in images {
-            for key in unneeded(&image.status, named).into_iter().map(|version| key_of(&image.metadata.name, version)) {
-                let first_seen = earlier.get(&key).copied().unwrap_or_else(Instant::now);
-                since.insert(key, first_seen);
-            }
-        }
-        since.iter().filter(|(_, time)| time.elapsed() >= OLD_VERSION_GRACE).map(|(key, _)| key.clone()).collect()
-    }
-}
-
-fn key_of(name: &str, version: &ImageVersion) -> VersionKey {
-    (name.to_owned(), version.id.clone(), version.load)
 }
 
 fn named_digests(cache: &Cache) -> HashSet<String> {

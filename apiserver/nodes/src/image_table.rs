@@ -6,7 +6,7 @@ use std::{collections::BTreeMap, sync::Arc};
 use minipod_apiserver_cache::{Cache, Cut, Filter, Subscription, wire::EncodedMessage};
 use minipod_apiserver_storage::error::ApiError;
 use minipod_cluster_images::{ClusterImage, ImageRow};
-use minipod_decisions::cluster_images::can_keep;
+use minipod_decisions::cluster_images::{can_keep, versions_told_to};
 use minipod_proto::{
     Kind,
     v1::{ClusterImageChanges, ServerMessage, server_message},
@@ -15,6 +15,7 @@ use minipod_proto::{
 /// Tracks which rows a session has sent to its agent.
 pub(super) struct AgentImages {
     cache: Arc<Cache>,
+    node: String,
     /// Only wakes the session. The rows come from the cache, which is never behind a pod that the session sends.
     watch: Subscription,
     /// The revision of each object that the agent knows; `None` before the first message.
@@ -29,7 +30,7 @@ impl AgentImages {
         }
         let filter = Filter::parse(Kind::ClusterImage, "", "", "")?;
         let watch = cache.subscribe(Kind::ClusterImage, filter, cache.revision())?.without_bookmarks();
-        Ok(Some(AgentImages { cache: Arc::clone(cache), watch, sent: None }))
+        Ok(Some(AgentImages { cache: Arc::clone(cache), node: node.to_owned(), watch, sent: None }))
     }
 
     /// Waits for a change, and returns the messages for it. Cancel safe.
@@ -50,11 +51,11 @@ impl AgentImages {
         let removed_rows = sent.keys().filter(|key| !present.contains_key(*key)).cloned().collect();
         let mut messages = vec![ClusterImageChanges { is_complete, removed_rows, ..Default::default() }];
         for entry in entries.iter().filter(|entry| sent.get(&entry.key) != Some(&entry.revision)) {
-            let ClusterImage { spec, status, .. } = ClusterImage::read(&entry.object).unwrap_or_default();
-            if status.versions.is_empty() {
+            let image = ClusterImage::read(&entry.object).unwrap_or_default();
+            if image.status.versions.is_empty() {
                 messages[0].removed_rows.push(entry.key.clone());
             } else {
-                let row = ImageRow { image: spec.image, versions: status.versions }.encode();
+                let row = ImageRow { versions: versions_told_to(&self.node, &image), image: image.spec.image }.encode();
                 messages.push(ClusterImageChanges { rows: [(entry.key.clone(), row)].into(), ..Default::default() });
             }
         }

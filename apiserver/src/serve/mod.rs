@@ -324,7 +324,7 @@ impl Parts {
     }
 
     fn image_keepers(&self) -> ImageKeepers {
-        ImageKeepers { registry: Arc::clone(&self.registry), tunnels: Arc::clone(&self.tunnels) }
+        ImageKeepers::new(&self.registry, &self.tunnels)
     }
 
     fn start_controller<C: Controller>(&self, controller: C, shutdown: &Shutdown) {

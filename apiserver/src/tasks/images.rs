@@ -5,9 +5,9 @@ use std::sync::Arc;
 
 use minipod_apiserver_cache::{Cache, entry::CachedObject};
 use minipod_apiserver_claim_data::runner::Lead;
-use minipod_apiserver_images::{ImageUpkeep, OLD_VERSION_GRACE};
+use minipod_apiserver_images::ImageUpkeep;
 use minipod_apiserver_storage::error::ApiError;
-use minipod_decisions::cluster_images::KeeperState;
+use minipod_decisions::cluster_images::{KeeperState, OLD_VERSION_GRACE};
 use minipod_proto::Kind;
 
 use crate::controller_manager::{Controller, Leader, ObjectChange, RunsOn, TaskOutcome, TaskQueue};

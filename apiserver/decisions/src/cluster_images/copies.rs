@@ -75,6 +75,17 @@ pub fn is_fetchable(view: &dyn ClusterView, node: &Node, name: &str) -> bool {
     image.is_some_and(|image| image.lacks(AVAILABLE).is_none() && !image.named_by(name).is_empty())
 }
 
+/// The versions for a node's table. While the image is not available, the node learns of no whole copy but its own. So
+/// it does not collect its unpacked image, which may be the last usable form.
+#[must_use]
+pub fn versions_told_to(node: &str, image: &ClusterImage) -> Vec<ImageVersion> {
+    let mut versions = image.status.versions.clone();
+    if image.lacks(AVAILABLE).is_some() {
+        versions.iter_mut().for_each(|version| version.nodes.retain(|keeper| keeper == node));
+    }
+    versions
+}
+
 fn count(nodes: &[String], states: &KeeperStates, is_counted: fn(KeeperState) -> bool) -> usize {
     nodes.iter().filter(|node| states.get(*node).copied().is_some_and(is_counted)).count()
 }

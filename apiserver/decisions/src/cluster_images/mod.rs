@@ -3,12 +3,15 @@
 //! | file | decides |
 //! |---|---|
 //! | `copies.rs` | which nodes keep a version, and the conditions that say how safe it is |
+//! | `timers.rs` | when a keeper is overdue, and when an older version goes |
 //! | `versions.rs` | the versions after a load or a removal, and which older ones are still needed |
 
 mod copies;
 #[cfg(test)]
 mod tests;
+mod timers;
 mod versions;
 
-pub use copies::{KeeperState, KeeperStates, can_keep, is_fetchable, next_keepers, settle};
-pub use versions::{add_load, digests_in, remove_named, unneeded};
+pub use copies::{KeeperState, KeeperStates, can_keep, is_fetchable, next_keepers, settle, versions_told_to};
+pub use timers::{ImageTimers, OLD_VERSION_GRACE, VersionKey, version_key};
+pub use versions::{add_load, digests_in, remove_named};

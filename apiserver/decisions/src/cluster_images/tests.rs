@@ -1,4 +1,4 @@
-use std::collections::HashSet;
+use std::{collections::HashSet, time::Duration};
 
 use minipod_cluster_images::{ClusterImage, ClusterImageStatus, ImageVersion};
 use minipod_proto::{
@@ -6,7 +6,10 @@ use minipod_proto::{
     v1::{Container, ContainerStatus, Document, Object, Pod, Time},
 };
 
-use super::{KeeperState, KeeperStates, add_load, digests_in, next_keepers, remove_named, settle, unneeded};
+use super::{
+    ImageTimers, KeeperState, KeeperStates, add_load, digests_in, next_keepers, remove_named, settle,
+    versions::unneeded, versions_told_to,
+};
 
 fn digest(letter: &str) -> String {
     format!("sha256:{}", letter.repeat(64))
@@ -71,6 +74,39 @@ fn copies_follow_the_nodes() {
         let settled = status.clone();
         settle(&mut status, &states, "2030-01-01T00:00:00Z".parse().expect("a time"));
         assert_eq!(status, settled, "{case}: a second round writes");
+    }
+}
+
+#[test]
+fn an_absent_keeper_is_replaced_after_five_minutes_in_a_row() {
+    let mut timers = ImageTimers::default();
+    // The second, the nodes, and who may get a copy.
+    for (second, nodes, next) in [
+        (0, "aff", ""),
+        (299, "aff", ""),
+        (300, "fff", ""),
+        (301, "aff", ""),
+        (600, "aff", ""),
+        (601, "aff", "c"),
+        (602, "fcf", ""),
+        (901, "fcf", ""),
+        (902, "fcf", "c"),
+    ] {
+        let states = timers.mark_overdue(states(nodes), Duration::from_secs(15), Duration::from_secs(second));
+        assert_eq!(next_keepers(&kept_by("ab"), &states), names(next), "second {second}");
+    }
+}
+
+#[test]
+fn a_node_counts_on_no_copy_of_lost_keepers() {
+    let mut image = ClusterImage::new("web:1");
+    image.status.versions.push(kept_by("ab"));
+    // The nodes, and the keepers in the tables of a and of c. The last row is after a restart of the API server.
+    for (nodes, told) in
+        [("aaf", ["ab", "ab"]), ("xxf", ["a", ""]), ("fxf", ["ab", "ab"]), ("xxf", ["a", ""]), ("aaf", ["a", ""])]
+    {
+        settle(&mut image.status, &states(nodes), Time::default());
+        assert_eq!(["a", "c"].map(|node| versions_told_to(node, &image)[0].nodes.concat()), told, "{nodes}");
     }
 }
 
@@ -166,5 +202,26 @@ fn an_older_version_stays_while_an_object_names_its_load() {
     ] {
         let named = HashSet::from_iter(digests_in(&object));
         assert_eq!(shown(unneeded(&image.status, &named)), wanted, "{object:?}");
+    }
+}
+
+#[test]
+fn an_older_version_goes_ten_minutes_after_its_last_user() {
+    let (mut timers, images) = (ImageTimers::default(), [loaded("a b c")]);
+    // The second, the versions that objects name, and the loads that go.
+    for (second, named, due) in [
+        (0, "b", &[][..]),
+        (599, "", &[]),
+        (600, "", &[1]),
+        (700, "a", &[]),
+        (1199, "", &[2]),
+        (1798, "", &[2]),
+        (1799, "", &[1, 2]),
+    ] {
+        let named = names(named).iter().map(|letter| digest(letter)).collect();
+        let keys = timers.due_versions(&images, &named, Duration::from_secs(second));
+        let mut loads = Vec::from_iter(keys.into_iter().map(|(_, _, load)| load));
+        loads.sort_unstable();
+        assert_eq!(loads, due, "second {second}");
     }
 }
