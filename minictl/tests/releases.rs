@@ -63,7 +63,7 @@ async fn the_status_is_about_the_present_sources() {
         let ran = minictl(&fake, &["rollout", "status", "deployment/a", "--watch=false"]).await;
         let said = ran.stdout + &ran.stderr;
         assert!(said.contains(part) && !said.contains('\u{1b}'), "{phase} {settled:?}: {said}");
-        assert_eq!(ran.code == Some(0), succeeds, "{phase} {settled:?}");
+        assert_eq!(ran.code, Some(i32::from(!succeeds)), "{phase} {settled:?}");
     }
 }
 
@@ -87,6 +87,6 @@ async fn undo_takes_the_last_good_template_and_names_the_old_content() {
     put_deployment(&fake, "good", "RolledBack", ("True", 1));
     put_set(&fake, 3, "good", "new");
     let refused = minictl(&fake, &["rollout", "undo", "deployment/a"]).await;
-    assert!(refused.code != Some(0) && refused.stderr.contains("is in ConfigMap/m-old"), "{}", refused.stderr);
+    assert!(refused.code == Some(1) && refused.stderr.contains("is in ConfigMap/m-old"), "{}", refused.stderr);
     assert_eq!(image()["spec"]["containers"][0]["image"], "good");
 }

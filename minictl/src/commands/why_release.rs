@@ -23,6 +23,7 @@ pub async fn add_to(lines: &mut Vec<String>, connection: &Connection, deployment
     if let Some((stable, newest)) = stable.zip(newest).filter(|_| verdict.phase.has_failed()) {
         let changed = release::changed_sources(stable.meta(), newest.meta());
         more.extend((!changed.is_empty()).then(|| release::earlier_contents(&changed)));
+        more.extend(release::changed_images(stable.meta(), newest.meta()).into_iter().map(|(_, sentence)| sentence));
     }
     for set in &sets {
         let is_own = |pod: &&Pod| pod.meta().controller().is_some_and(|owner| owner.uid == set.meta().uid);

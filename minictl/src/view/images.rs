@@ -59,8 +59,10 @@ pub fn unavailable(image: &ClusterImage) -> Option<String> {
     // The removal of the name would also end a current version that is whole.
     let lost = image.status.versions.iter().find(|version| version.nodes.is_empty()).map(|version| &version.id);
     let removal = lost.map(|id| format!(". To give it up: minictl image rm {id}")).unwrap_or_default();
+    let reason = reason.trim_end_matches("; load the image again, or restore a backup");
+    let start = if reason.contains(" is lost") { "start a node that keeps it, " } else { "" };
     Some(format!(
-        "image {name} is not available: {reason}. Start a node that keeps it, load it again, or run minictl backup \
+        "image {name} is not available: {reason}. To get it back, {start}load it again, or run minictl backup \
          restore latest --cluster{removal}"
     ))
 }
@@ -72,8 +74,17 @@ fn can_keep(node: &Node) -> bool {
 /// The warning of `minictl check`. One copy is all that a cluster of one node can have.
 pub fn problem<'a>(image: &ClusterImage, nodes: impl Iterator<Item = &'a Node>) -> Option<String> {
     unavailable(image).or_else(|| {
-        let reason = &image.lacks(REDUNDANT)?.message;
-        let has_choice = nodes.filter(|node| can_keep(node)).nth(WANTED_COPIES - 1).is_some();
+        let able: Vec<&Node> = nodes.filter(|node| can_keep(node)).collect();
+        // The condition waits for a keeper that may only reboot.
+        let away = |version: &ImageVersion| {
+            let keepers = able.iter().filter(|node| version.nodes.iter().any(|keeper| keeper == node.name()));
+            let (ready, silent): (Vec<&Node>, Vec<&Node>) = keepers.copied().partition(|node| node.is_ready());
+            let first = silent.first().filter(|_| ready.len() < WANTED_COPIES)?;
+            Some(format!("node {} has one, and is not ready", first.name()))
+        };
+        let reason = image.lacks(REDUNDANT).map(|lack| lack.message.clone());
+        let reason = reason.or_else(|| image.status.versions.iter().find_map(away))?;
+        let has_choice = able.len() >= WANTED_COPIES;
         has_choice.then(|| format!("image {} has too few copies: {reason}", image.spec.image))
     })
 }
@@ -178,6 +189,7 @@ mod tests {
         ] {
             assert_says(problem(&image("a", lack), Vec::from_iter(nodes.split(' ').map(node)).iter()), want);
         }
+        assert_says(problem(&image("a off", ""), ["a", "off"].map(node).iter()), "node off has one, and is not ready");
     }
 
     #[test]

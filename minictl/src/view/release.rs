@@ -5,6 +5,8 @@ use minipod_api_types::{Deployment, DeploymentCondition};
 use minipod_proto::releases::{self, ReleasePhase, ReleaseVerdict};
 use minipod_proto::v1::{Object, ObjectMeta};
 
+use super::images::short_digest;
+
 fn condition(deployment: &Object, kind: &str) -> Option<DeploymentCondition> {
     Deployment::of(deployment).status.conditions.into_iter().find(|condition| condition.r#type == kind)
 }
@@ -49,6 +51,18 @@ pub fn changed_sources(old: &ObjectMeta, new: &ObjectMeta) -> Vec<(SourceName, S
         if later.get(&source).is_some_and(|other| *other != suffix) {
             let copy = source.copy_name(&suffix);
             changed.push((source, copy));
+        }
+    }
+    changed
+}
+
+/// The loaded images that two ReplicaSets have in different versions, each with a sentence that says so.
+pub fn changed_images<'a>(old: &'a ObjectMeta, new: &ObjectMeta) -> Vec<(&'a str, String)> {
+    let mut changed = Vec::new();
+    for (image, earlier) in release_sources::pinned_images(old) {
+        if let Some((_, id)) = release_sources::pinned_images(new).find(|(name, id)| *name == image && *id != earlier) {
+            let (earlier, id) = (short_digest(earlier), short_digest(id));
+            changed.push((image, format!("the loaded image {image} has changed from {earlier} to {id}")));
         }
     }
     changed

@@ -51,8 +51,14 @@ const MAX: &str = "deployment.kubernetes.io/max-replicas";
 /// Maximum number of former revisions that a ReplicaSet lists in [`HISTORY`].
 const HISTORY_LENGTH: usize = 100;
 /// The annotations that a Deployment does not pass on to its new ReplicaSet, besides [`OURS`].
-const NOT_PASSED_ON: [&str; 5] =
-    ["kubectl.kubernetes.io/last-applied-configuration", releases::RECORD, releases::ENFORCED, COPIES, PINNED_IMAGES];
+const NOT_PASSED_ON: [&str; 6] = [
+    "kubectl.kubernetes.io/last-applied-configuration",
+    releases::RECORD,
+    releases::ENFORCED,
+    release::FAILED_AS,
+    COPIES,
+    PINNED_IMAGES,
+];
 
 /// The ReplicaSet for the Deployment's current template.
 enum NewSet {
@@ -151,7 +157,9 @@ pub(crate) fn plan(deployment: &StoredDeployment, context: &PlanContext, plan: &
     } else if let Some(new) = new {
         scaling::roll(&mut sizes, new, limits);
     } else if let NewSet::Missing(hash) = &found {
-        return create(&rollout, hash, next_revision, scaling::room(&sizes, 0, limits), plan);
+        let template = without_hash(deployment.template());
+        let twin = newest_first.iter().copied().find(|set| without_hash(set.template()) == template);
+        return create(&rollout, hash, twin, next_revision, scaling::room(&sizes, 0, limits), plan);
     }
     for (index, (set, size)) in sets.iter().zip(&sizes).enumerate() {
         update(&rollout, set, size.replicas, revision.filter(|_| Some(index) == new), plan);
@@ -267,7 +275,15 @@ fn note_settings(annotations: &mut BTreeMap<String, String>, deployment: &Stored
     annotations.extend(present.map(|(name, value)| (name.clone(), value.clone())));
 }
 
-fn create(rollout: &RolloutFacts, hash: &str, revision: i64, replicas: i64, plan: &mut ControllerPlan) {
+/// `twin` is the newest ReplicaSet with the same template. Its pins stay, so a change of sources releases no image.
+fn create(
+    rollout: &RolloutFacts,
+    hash: &str,
+    twin: Option<&StoredReplicaSet>,
+    revision: i64,
+    replicas: i64,
+    plan: &mut ControllerPlan,
+) {
     let RolloutFacts { deployment, limits, release, sources, view } = rollout;
     let mut template = deployment.template().clone();
     let mut selector = deployment.spec().selector().clone();
@@ -286,6 +302,9 @@ fn create(rollout: &RolloutFacts, hash: &str, revision: i64, replicas: i64, plan
     note_size(&mut meta.annotations, limits);
     release::note_ready_limit(release.as_ref(), &meta.name, limits, &mut meta.annotations);
     sources.note_copies(&mut meta);
+    if let Some(pins) = twin.and_then(|twin| twin.meta().annotations.get(PINNED_IMAGES)) {
+        meta.annotations.insert(PINNED_IMAGES.to_owned(), pins.clone());
+    }
     note_pins(&mut meta, &template, release.is_some(), *view);
     let message = format!("created replica set {} with {replicas} replicas", meta.name);
     plan.events.push(scaling_event(&meta.name, 0, replicas, message));
@@ -318,6 +337,7 @@ fn update(
     revision.into_iter().for_each(|revision| note_revision(&mut meta.annotations, deployment, revision));
     note_settings(&mut meta.annotations, deployment);
     release::note_ready_limit(release.as_ref(), set.name(), limits, &mut meta.annotations);
+    release::note_failure(release.as_ref(), set.name(), &mut meta.annotations);
     if revision.is_some() {
         sources.note_copies(&mut meta);
     }

@@ -18,7 +18,7 @@ const LONG_PAUSE_MS: i64 = 2_000;
 const LONGEST_WAIT_S: i64 = 10;
 
 impl WantedSources {
-    /// Whether a release that is about to begin must wait. Then the plan writes only the condition, so the rest of the
+    /// Whether a release that is about to begin must wait. Then the plan writes only conditions, so the rest of the
     /// status still describes the earlier generation. `is_first` says that the Deployment has no ReplicaSet.
     pub fn waits_for_quiet(
         &self,
@@ -52,6 +52,10 @@ impl WantedSources {
             return false;
         }
         conditions.set(CONDITION, "False", "AwaitsFurtherChanges", &format!("{start}{until_ms}"));
+        // kubectl and helm would take the failure of the earlier release for the result of its repair.
+        if conditions.reason("Progressing") == "ProgressDeadlineExceeded" {
+            conditions.renew("Progressing", "True", "ReplicaSetUpdated", "a new release is about to begin");
+        }
         status["conditions"] = conditions.into_json();
         deployment.set_status(status, plan);
         true

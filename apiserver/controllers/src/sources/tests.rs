@@ -276,3 +276,18 @@ fn a_revision_keeps_the_version_of_its_loaded_image() {
     load(&mut cluster, "{id: 'sha256:2', load: 2, current: true}");
     assert_eq!(next_image(&mut cluster), "app:1@sha256:2");
 }
+
+#[test]
+fn a_change_of_a_source_releases_no_loaded_image() {
+    let name = object_name("app:1");
+    let (first, second) = ("id: 'sha256:1', load: 1", "id: 'sha256:2', load: 2");
+    let loaded = format!("kind: ClusterImage\nmetadata: {{name: {name}}}\nspec: {{image: 'app:1'}}");
+    let pod = "containers: [{name: c, image: 'app:1', envFrom: [{configMapRef: {name: m}}]}]";
+    let mut cluster = running(&[MAP, &loaded], GUARD, pod);
+    for versions in [format!("{{{first}, current: true}}"), format!("{{{first}}}, {{{second}, current: true}}")] {
+        succeed(cluster.patch(&format!("ClusterImage {name}"), &format!("status: {{versions: [{versions}]}}")));
+    }
+    succeed(succeed(cluster.patch("ConfigMap m", "data: {k: two}")));
+    assert_eq!(content_of_pod(&cluster), "two");
+    assert_eq!(cluster.column("Pod", "/spec/containers/0/image"), "app:1@sha256:1");
+}

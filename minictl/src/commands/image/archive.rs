@@ -52,7 +52,7 @@ impl ListedArchive {
         let unreadable = || CliError::file("read", &name);
         let original_bytes = original.metadata().map_err(unreadable())?.len();
         if original_bytes == 0 {
-            return Err(CliError::usage(format!("{name} is empty"), WHAT_IT_IS));
+            return Err(CliError::failed(format!("{name} is empty"), WHAT_IT_IS));
         }
         let original = Arc::new(original);
         let mut content = match inflater(&original).map_err(unreadable())? {

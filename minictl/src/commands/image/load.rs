@@ -64,7 +64,11 @@ pub async fn run(connection: &Connection, options: &LoadArgs) -> Result<(), CliE
     let (name, entrypoint) = (name.clone(), entrypoint.clone());
     let results = if nodes.is_empty() {
         let start = ClusterImageLoadStart { name, entrypoint, ..Default::default() };
-        let loaded = load_for_cluster(&connection.client, ArchiveSource::Path(file.clone()), start).await?;
+        let loaded = load_for_cluster(&connection.client, ArchiveSource::Path(file.clone()), start).await;
+        let loaded = loaded.map_err(|error| match advice(&error.sentence()) {
+            Some(hint) => CliError::failed(error.sentence(), hint),
+            None => error,
+        })?;
         if !loaded.summary.images.is_empty() {
             print_stderr!("sent {}; the cluster had {} already", size(loaded.sent_bytes), size(loaded.had_bytes));
         }
@@ -83,10 +87,20 @@ pub async fn run(connection: &Connection, options: &LoadArgs) -> Result<(), CliE
         if node.error.is_empty() {
             node.images.iter().for_each(|image| table.add(&node.node, image));
         } else {
-            table.add_error(&node.node, &node.error);
+            let hint = advice(&node.error).map(|hint| format!("; {hint}")).unwrap_or_default();
+            table.add_error(&node.node, &format!("{}{hint}", node.error));
         }
     }
     table.print(results.len())
+}
+
+/// What to do about a node's error whose cause is the archive.
+fn advice(error: &str) -> Option<&'static str> {
+    let known = [
+        ("but the content is", "the archive is damaged, not the node: save the image again"),
+        ("names no image", "add --name NAME:TAG, or save the image by its name"),
+    ];
+    known.into_iter().find(|(words, _)| error.contains(words)).map(|(_, hint)| hint)
 }
 
 /// Loads an archive for the cluster. Nodes unpack its images when a pod needs them. Fails if one node fails.

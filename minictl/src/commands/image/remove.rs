@@ -1,13 +1,18 @@
 //! `image rm` and `image prune`: remove images from nodes.
 
+use std::collections::BTreeSet;
+
 use clap::Args;
-use minipod_proto::v1::ImageListSummary;
+use minipod_client::Query;
 use minipod_proto::v1::image_list_summary::PerNode;
+use minipod_proto::v1::{ImageListSummary, Pod};
+use minipod_proto::{Resource, images};
 
 use super::table::print_images;
 use crate::connection::Connection;
 use crate::console::print_stderr;
 use crate::error::CliError;
+use crate::loaded_images;
 use crate::view::text::size;
 
 #[derive(Debug, Args)]
@@ -34,13 +39,71 @@ pub struct PruneArgs {
 /// Removes names of images. Fails if no node has any of them.
 pub async fn run(connection: &Connection, options: &RemoveArgs) -> Result<(), CliError> {
     let RemoveArgs { images, nodes } = options;
-    let removed = connection.client.remove_images(nodes.clone(), images.clone()).await?;
+    let references = with_whole_digests(connection, images, nodes).await?;
+    let removed = connection.client.remove_images(nodes.clone(), references.clone()).await?;
     let has_answer = |node: &PerNode| !node.images.is_empty() || !node.error.is_empty();
     if !removed.nodes.iter().any(has_answer) {
         let message = format!("no node has {}", images.join(" or "));
         return Err(CliError::usage(message, "see: minictl image ls"));
     }
+    let refusal = removed.nodes.iter().find_map(|node| node.error.split_once(" is in use"));
+    if let Some((image, _)) = refusal.filter(|_| references.len() == 1 && nodes.is_empty())
+        && removed.nodes.iter().all(|node| node.images.is_empty())
+    {
+        let pods = connection.client.list::<Pod>(&Query::all()).await.map(|list| list.items).unwrap_or_default();
+        let users = Vec::from_iter(pods.iter().filter(|pod| uses(pod, &references[0])));
+        if let Some(first) = users.first() {
+            let others = if users.len() > 1 { format!(" and {} more", users.len() - 1) } else { String::new() };
+            let message = format!("{image} is in use by pod {}{others}", first.key());
+            return Err(CliError::failed(message, "delete the workload first, or give it another image"));
+        }
+    }
     print_removed(&removed, "")
+}
+
+fn uses(pod: &Pod, reference: &str) -> bool {
+    let mut parts = images::of_spec(pod.spec()).flat_map(|(image, _)| image.split('@'));
+    !pod.is_terminal() && parts.any(|part| images::key(part) == images::key(reference))
+}
+
+/// The digits of a digest that is cut off, as in the tables.
+fn short_digits(reference: &str) -> Option<&str> {
+    let digits = reference.strip_prefix("sha256:").unwrap_or(reference);
+    ((12..64).contains(&digits.len()) && digits.bytes().all(|digit| digit.is_ascii_hexdigit())).then_some(digits)
+}
+
+/// Completes the short digests. The name of an image goes before a digest that begins with it.
+async fn with_whole_digests(
+    connection: &Connection,
+    references: &[String],
+    nodes: &[String],
+) -> Result<Vec<String>, CliError> {
+    if references.iter().all(|reference| short_digits(reference).is_none()) {
+        return Ok(references.to_vec());
+    }
+    let listed = connection.client.list_images(nodes.to_vec()).await?;
+    let kept = loaded_images::visible(&connection.client).await;
+    let unpacked = || listed.nodes.iter().flat_map(|node| &node.images);
+    let ids = kept.iter().flat_map(|image| &image.status.versions).map(|version| version.id.as_str());
+    let digests = BTreeSet::from_iter(unpacked().map(|image| image.digest.as_str()).chain(ids));
+    let names = unpacked().flat_map(|image| &image.names).chain(kept.iter().map(|image| &image.spec.image));
+    let names = BTreeSet::from_iter(names.map(|name| images::key(name)));
+    let whole = |reference: &String| {
+        if names.contains(&images::key(reference)) { Ok(reference.clone()) } else { complete(reference, &digests) }
+    };
+    references.iter().map(whole).collect()
+}
+
+fn complete(reference: &str, digests: &BTreeSet<&str>) -> Result<String, CliError> {
+    let Some(start) = short_digits(reference).map(|digits| format!("sha256:{digits}")) else {
+        return Ok(reference.to_owned());
+    };
+    let found: Vec<&str> = digests.iter().copied().filter(|digest| digest.starts_with(&start)).collect();
+    if found.len() > 1 {
+        let hint = format!("want one of: {}", found.join(", "));
+        return Err(CliError::failed(format!("several digests begin with {reference}"), hint));
+    }
+    Ok(found.first().copied().unwrap_or(reference).to_owned())
 }
 
 /// Removes images that no pod uses.
@@ -83,6 +146,19 @@ mod tests {
     use minipod_proto::v1::ImageInfo;
 
     use super::*;
+
+    #[test]
+    fn a_short_digest_stands_for_the_only_one_that_begins_with_it() {
+        let digests = BTreeSet::from(["sha256:aaaaaaaaaaaa1", "sha256:bbbbbbbbbbbb1", "sha256:bbbbbbbbbbbb2"]);
+        for (reference, want) in [
+            ("aaaaaaaaaaaa", Some("sha256:aaaaaaaaaaaa1")),
+            ("sha256:aaaaaaaaaaaa", Some("sha256:aaaaaaaaaaaa1")),
+            ("aaa", Some("aaa")),
+            ("bbbbbbbbbbbb", None),
+        ] {
+            assert_eq!(complete(reference, &digests).ok().as_deref(), want, "{reference}");
+        }
+    }
 
     #[test]
     fn what_came_free_is_the_sum_of_all_nodes() {

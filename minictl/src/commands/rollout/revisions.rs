@@ -1,6 +1,7 @@
 //! `rollout history` and `rollout undo`. The earlier templates of a Deployment are in its ReplicaSets, those of a
 //! Sidecar in its status, and those of the other kinds in their ControllerRevisions.
 
+use minipod_api_types::release_sources::pinned_images;
 use minipod_api_types::{ControllerRevision, DecodedObject, ReplicaSet};
 use minipod_kube_schema::{elements, text};
 use minipod_proto::Kind;
@@ -19,6 +20,8 @@ use crate::{objects, waiting};
 
 /// The annotation in which users say why they have changed a template.
 const CAUSE: &str = "kubernetes.io/change-cause";
+/// The annotation in which the controller notes that the release of a ReplicaSet has failed.
+const FAILED_AS: &str = "minipod.dev/release-failed-as";
 const NONE: &str = "<none>";
 
 #[derive(Clone)]
@@ -61,8 +64,12 @@ pub async fn history(connection: &Connection, workload: &OneObjectArgs) -> Resul
     let mut table = Table::new(&headings[..if verdict.is_some() { 5 } else { 3 }]);
     let mut previous = ObjectMeta::default();
     for Revision { number, template, cause, holder } in list(connection, kind, &object).await? {
-        let images: Vec<&str> =
-            elements(&template["spec"]["containers"]).iter().map(|container| text(&container["image"])).collect();
+        let shown = |container: &Json| {
+            let image = text(&container["image"]);
+            let pin = pinned_images(&holder).find(|(name, _)| *name == image);
+            pin.map_or_else(|| image.to_owned(), |(_, id)| format!("{image}@{}", view::images::short_digest(id)))
+        };
+        let images: Vec<String> = elements(&template["spec"]["containers"]).iter().map(shown).collect();
         let mut cells = vec![number.to_string(), images.join(","), cause.unwrap_or(NONE.to_owned())];
         cells.extend(verdict.iter().flat_map(|verdict| release_cells(verdict, &previous, &holder)));
         table.row(cells);
@@ -76,9 +83,11 @@ fn release_cells(verdict: &ReleaseVerdict, previous: &ObjectMeta, set: &ObjectMe
     let state = match &set.name {
         name if *name == verdict.set => verdict.phase.reason(),
         name if *name == verdict.stable => "LastGood",
-        _ => NONE,
+        _ => set.annotations.get(FAILED_AS).map_or(NONE, String::as_str),
     };
-    let changed = Vec::from_iter(release::changed_sources(previous, set).iter().map(|(source, _)| source.to_string()));
+    let sources = release::changed_sources(previous, set).into_iter().map(|(source, _)| source.to_string());
+    let images = release::changed_images(previous, set).into_iter().map(|(image, _)| format!("Image/{image}"));
+    let changed = Vec::from_iter(sources.chain(images));
     [state.to_owned(), if changed.is_empty() { NONE.to_owned() } else { changed.join(",") }]
 }
 
@@ -112,7 +121,7 @@ async fn workload_target(
         if !changed.is_empty() && Some(&target.template) == present {
             let what =
                 format!("revision {} has the present template, and undo changes no ConfigMap or Secret", target.number);
-            return Err(CliError::usage(what, format!("apply their earlier content: {places}")));
+            return Err(CliError::failed(what, format!("apply their earlier content: {places}")));
         } else if !changed.is_empty() {
             print_note!("undo changes no ConfigMap or Secret: {places}");
         }

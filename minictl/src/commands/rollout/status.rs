@@ -3,6 +3,7 @@
 use std::io::{IsTerminal, stdout};
 use std::time::Duration;
 
+use minipod_proto::releases::is_guarded;
 use minipod_proto::sidecars;
 use minipod_proto::v1::Object;
 use rustix::termios::tcgetwinsize;
@@ -30,9 +31,9 @@ pub async fn run(
     let (name, meta) = (objects::name(&object), object.meta());
     let hint = format!("see: minictl why {}", sidecar::in_namespace(&name, &meta.namespace));
     let is_sidecar = sidecars::KINDS.contains(&kind);
-    let error = |why: &str, hint: &str| match is_sidecar {
+    let error = |why: &str, hint: &str| match is_sidecar || is_guarded(meta) {
         true => CliError::failed(format!("{name} {}", text::line(why)), hint),
-        // For a workload the exit code is 2, as in earlier releases.
+        // For another workload the exit code is 2, as in earlier releases.
         false => CliError::usage(format!("{name} {}", text::line(why)), hint),
     };
     let failed = |why: &str| error(why, &hint);

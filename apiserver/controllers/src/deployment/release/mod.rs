@@ -34,6 +34,9 @@ use super::{
 };
 use crate::{ControllerPlan, PlanContext, owner::count, pods};
 
+/// The annotation of a ReplicaSet with the last phase of its failed release, for `minictl rollout history`.
+pub(super) const FAILED_AS: &str = "minipod.dev/release-failed-as";
+
 /// The newest release of a guarded Deployment, as one plan sees it.
 pub(super) struct GuardedRelease {
     stored: Option<ReleaseRecord>,
@@ -97,6 +100,15 @@ pub(super) fn note_record(release: Option<&GuardedRelease>, annotations: &mut BT
         Some(release) => annotations.insert(RECORD.to_owned(), release.next.to_annotation()),
         None => annotations.remove(RECORD),
     };
+}
+
+/// Marks the ReplicaSet of a failed release. The mark stays until that ReplicaSet is tried again.
+pub(super) fn note_failure(release: Option<&GuardedRelease>, set: &str, annotations: &mut BTreeMap<String, String>) {
+    let Some(phase) = release.filter(|release| release.next.verdict.set == set).map(GuardedRelease::phase) else {
+        return;
+    };
+    annotations.remove(FAILED_AS);
+    annotations.extend(phase.has_failed().then(|| (FAILED_AS.to_owned(), phase.reason().to_owned())));
 }
 
 /// Limits the ready pods that the ReplicaSet on trial reports. helm 3 reads nothing else, and ends its wait when they

@@ -25,6 +25,7 @@ use crate::{
     owner::count,
     pods,
     release_judge::{EXITS_OF_A_START, Rules},
+    sources::CopiesOfSet,
 };
 
 /// The watch of pods that have run and failed before. It is longer than the first pauses between crashes.
@@ -151,6 +152,8 @@ impl<'a> ReleaseFacts<'a> {
             pods: pods::pods(owned).filter_map(|(_, pod)| ObservedPod::of(pod, allowed_exits, context)).collect(),
             refusal,
             lacks_pods: self.find(name).is_none_or(|(set, _)| set.status().replicas < set.spec().replicas),
+            lacks_copy: refusal.is_some()
+                && self.find(name).is_some_and(|(set, _)| CopiesOfSet::of(set, context.view).lacks_one()),
             rules,
             is_stable_down: stable.is_some_and(|(set, counts)| set.spec().replicas > 0 && counts.ready == 0),
             frees_room: self.sets.iter().any(|set| set.status().terminating_replicas() > 0),

@@ -62,6 +62,8 @@ pub(super) struct SetTrial<'a> {
     pub refusal: Option<&'a str>,
     /// Whether the ReplicaSet is missing, or has not created all its pods.
     pub lacks_pods: bool,
+    /// Whether the refusal is about the copy of a ConfigMap or a Secret.
+    pub lacks_copy: bool,
     pub rules: Rules,
     /// Whether the old pods run and none of them is ready. A lost readiness then has a common cause.
     pub is_stable_down: bool,
@@ -149,6 +151,11 @@ impl SetTrial<'_> {
     fn blockade(&self, progress: &mut ReleaseProgress, plan: &mut ControllerPlan) -> Option<ReleaseFault> {
         let homeless = self.pods.iter().find(|seen| seen.stage == PodStage::NoRoom);
         let (cause, is_final) = match (self.refusal, homeless) {
+            (Some(refusal), _) if self.lacks_copy => {
+                let need =
+                    "each revision needs copies of its ConfigMaps and Secrets, so quotas and policies must allow them";
+                (format!("{need}, but the API server refuses one: {refusal}"), true)
+            }
             (Some(refusal), _) => (format!("the API server refuses its pods: {refusal}"), true),
             (None, Some(seen)) => {
                 (format!("pod {} fits no node: {}", seen.pod.key(), seen.why), !self.may_find_room(seen))

@@ -16,6 +16,7 @@ use super::{RestoreRun, choice, filling, plans, releases};
 use crate::commands::backup::repository::{self, LATEST};
 use crate::console::{print_note, print_stderr, print_warning};
 use crate::error::CliError;
+use crate::loaded_images;
 use crate::operations;
 use crate::resources::Catalog;
 use crate::view::text;
@@ -40,6 +41,7 @@ impl RestoreRun<'_> {
         let mut created: Vec<Object> =
             saved.iter().filter(|object| choice::is_wanted(object)).filter_map(releases::proven).collect();
         releases::take_last_good(&mut created, &saved);
+        releases::keep_image_versions(&mut created, &saved, &loaded_images::visible(&connection.client).await);
         if target == from {
             objects::ensure_namespace(connection, objects::namespace_of(&saved, from)).await?;
         } else {

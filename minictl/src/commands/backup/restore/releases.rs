@@ -1,14 +1,18 @@
 //! The first revision of a new Sidecar or Deployment has no way back. So a restore takes a proven one.
 
+use minipod_api_types::release_sources::pinned_images;
 use minipod_api_types::{Deployment, KindContent, ReplicaSet};
+use minipod_cluster_images::ClusterImage;
 use minipod_proto::Kind;
 use minipod_proto::data_kinds::new_object;
 use minipod_proto::releases::{ReleasePhase, ReleaseVerdict};
 use minipod_proto::sidecars::{Phase, Sidecar, Spec};
 use minipod_proto::v1::{Object, object};
+use serde_json::Value as Json;
 
 use crate::console::{print_note, print_warning};
 use crate::objects;
+use crate::view::images::{is_kept, short_digest};
 use crate::view::release;
 
 /// The label that the controller adds to the template of a ReplicaSet.
@@ -44,7 +48,7 @@ pub fn take_last_good(created: &mut [Object], saved: &[Object]) {
     for object in created.iter_mut().filter(|object| object.kind_of() == Some(Kind::Deployment)) {
         let Some(ReleaseVerdict { phase, set, stable, .. }) = ReleaseVerdict::of(object.meta()) else { continue };
         let Some((good, failed)) = find(Kind::ReplicaSet, &stable).zip(find(Kind::ReplicaSet, &set)) else { continue };
-        if !matches!(phase, ReleasePhase::GoingBack | ReleasePhase::RolledBack) {
+        if !has_gone_back(phase) {
             continue;
         }
         print_note!("the release of {} had gone back; a restore takes its last good revision", objects::name(object));
@@ -72,8 +76,57 @@ pub fn take_last_good(created: &mut [Object], saved: &[Object]) {
     }
 }
 
+fn has_gone_back(phase: ReleasePhase) -> bool {
+    matches!(phase, ReleasePhase::GoingBack | ReleasePhase::RolledBack | ReleasePhase::Waiting)
+}
+
+/// Gives each guarded Deployment the versions of the loaded images that its restored revision had. A new ReplicaSet
+/// takes the last load of a tag, so the template gets the digest if that is another version.
+pub fn keep_image_versions(created: &mut [Object], saved: &[Object], loaded: &[ClusterImage]) {
+    let find = |name: &str| saved.iter().find(|set| set.kind_of() == Some(Kind::ReplicaSet) && set.meta().name == name);
+    for object in created.iter_mut().filter(|object| object.kind_of() == Some(Kind::Deployment)) {
+        let Some(ReleaseVerdict { phase, set, stable, .. }) = ReleaseVerdict::of(object.meta()) else { continue };
+        let Some(newest) = find(&set) else { continue };
+        let restored = find(&stable).filter(|_| has_gone_back(phase)).unwrap_or(newest);
+        let (name, changed) = (objects::name(object), release::changed_images(restored.meta(), newest.meta()));
+        for (image, id) in pinned_images(restored.meta()) {
+            if loaded.iter().flat_map(|kept| kept.named_by(image)).any(|version| version.id == id) {
+                continue;
+            }
+            let (pinned, short) = (format!("{image}@{id}"), short_digest(id));
+            if is_kept(loaded, &pinned) {
+                let mut deployment = Deployment::of(object);
+                replace_image(&mut deployment.spec.template, image, &pinned);
+                *object = deployment.to_document(object.meta().clone()).into();
+                print_note!("{name} keeps version {short} of {image}: its template names it until the next apply");
+            // `loaded` is also empty for a user who may not list images.
+            } else if !loaded.is_empty() || changed.iter().any(|(other, _)| *other == image) {
+                print_warning!("{name} had version {short} of {image}, which is not found; it gets the last load");
+            }
+        }
+    }
+}
+
+fn replace_image(template: &mut Json, image: &str, pinned: &str) {
+    for (list, field, policy) in [
+        ("/spec/initContainers", "/image", "/imagePullPolicy"),
+        ("/spec/containers", "/image", "/imagePullPolicy"),
+        ("/spec/volumes", "/image/reference", "/image/pullPolicy"),
+    ] {
+        for user in template.pointer_mut(list).and_then(Json::as_array_mut).into_iter().flatten() {
+            if user.pointer(policy).and_then(Json::as_str) != Some("Always")
+                && let Some(named) = user.pointer_mut(field).filter(|named| named.as_str() == Some(image))
+            {
+                *named = pinned.into();
+            }
+        }
+    }
+}
+
 #[cfg(test)]
 mod tests {
+    use minipod_cluster_images::ImageVersion;
+
     use super::super::cleaning::tests::saved;
     use super::*;
 
@@ -84,9 +137,38 @@ mod tests {
     }
 
     #[test]
+    fn a_restore_keeps_the_version_of_a_tag_that_was_loaded_again() {
+        let [good, bad, gone] = ["a", "b", "c"].map(|digit| format!("sha256:{}", digit.repeat(64)));
+        let mut image = ClusterImage::new("web:1");
+        for (id, current) in [(&good, false), (&bad, true)] {
+            let nodes = vec!["n".to_owned()];
+            image.status.versions.push(ImageVersion { id: id.clone(), current, nodes, ..Default::default() });
+        }
+        for (phase, stable, is_pinned) in
+            [("RolledBack", &good, true), ("RolledBack", &gone, false), ("Held", &good, false)]
+        {
+            let guard = format!(
+                "minipod.dev/release: Guarded, minipod.dev/release-enforced: 'true', \
+                 minipod.dev/release-record: '{{\"phase\": \"{phase}\", \"set\": \"a-2\", \"stable\": \"a-1\"}}'"
+            );
+            let spec = "spec: {template: {spec: {containers: [{name: c, image: 'web:1'}]}}}";
+            let set = |name: &str, id: &str| {
+                named(name, Kind::ReplicaSet, &format!("minipod.dev/images: 'web:1={id}'"), spec)
+            };
+            let backup = [named("a", Kind::Deployment, &guard, spec), set("a-1", stable), set("a-2", &bad)];
+            let mut created = backup[..1].to_vec();
+            keep_image_versions(&mut created, &backup, std::slice::from_ref(&image));
+            let want = if is_pinned { format!("web:1@{good}") } else { "web:1".to_owned() };
+            assert_eq!(created[0].to_json()["spec"]["template"]["spec"]["containers"][0]["image"], want, "{phase}");
+        }
+    }
+
+    #[test]
     fn only_a_release_that_has_gone_back_is_restored_as_its_last_good_revision() {
         let spec = |label: &str| format!("spec: {{template: {{metadata: {{labels: {{version: {label}}}}}}}}}");
-        for (phase, want, unwanted) in [("RolledBack", "good", "wrong"), ("Held", "wrong", "good")] {
+        for (phase, want, unwanted) in
+            [("RolledBack", "good", "wrong"), ("Waiting", "good", "wrong"), ("Held", "wrong", "good")]
+        {
             let guard = format!(
                 "minipod.dev/release: Guarded, minipod.dev/release-enforced: 'true', \
                  minipod.dev/release-record: '{{\"phase\": \"{phase}\", \"set\": \"a-2\", \"stable\": \"a-1\"}}'"

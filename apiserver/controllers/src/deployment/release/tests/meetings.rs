@@ -232,3 +232,22 @@ fn a_watch_begins_again_after_a_restart_or_a_step_of_the_clock() {
         assert_eq!(world.verdict().phase, Released);
     }
 }
+
+#[test]
+fn the_repair_of_a_config_map_ends_the_failure_at_once_and_the_history_keeps_it() {
+    let container = format!("image: i, envFrom: [{{configMapRef: {{name: settings}}}}], {READINESS}");
+    for repair in ["data: {acts: good}", "data: {acts: good-2}"] {
+        let mut world = World::new(GUARD, "replicas: 2", &container);
+        world.run_until(Released);
+        world.cluster.patch("ConfigMap settings", "data: {acts: exits}");
+        world.run_until(RolledBack);
+        assert_eq!(kubectl_succeeds(&world.cluster), Some(false));
+        world.cluster.patch("ConfigMap settings", repair);
+        assert_eq!(kubectl_succeeds(&world.cluster), None, "{repair}");
+        world.run(3);
+        let marks = world.cluster.column("ReplicaSet", "/metadata/annotations/minipod.dev~1release-failed-as");
+        assert!(repair.ends_with("good}") || marks.trim() == "RolledBack", "{marks}");
+        world.run_until(Released);
+        assert_eq!(kubectl_succeeds(&world.cluster), Some(true), "{repair}");
+    }
+}
