@@ -123,6 +123,7 @@ async fn up_changes_nothing_if_a_check_fails() {
     let revision = fake.revision();
     for (text, words, expected) in [
         (SHOP, "up", "not the project's: service/cache"),
+        (SHOP, "up", "minictl label service/cache -n shop --overwrite "),
         (SHOP, "up -p a -n b", "only one of -p and -n"),
         (SHOP, "up nobody", "nobody"),
         (external, "up", "compose.yaml:3"),

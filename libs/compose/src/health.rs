@@ -61,7 +61,9 @@ pub(crate) fn probes(
     match (&check.test, command.as_mut_slice()) {
         _ if !written.from_variable => {}
         (HealthTest::Shell(_), [_, _, script]) => {
-            hidden.insert(HIDDEN_CHECK.to_owned(), std::mem::replace(script, format!("eval \"${HIDDEN_CHECK}\"")));
+            // A probe's output goes into events, and a shell quotes the words that it cannot run.
+            let silent = format!("eval \"${HIDDEN_CHECK}\" >/dev/null 2>&1");
+            hidden.insert(HIDDEN_CHECK.to_owned(), std::mem::replace(script, silent));
         }
         // Nodes replace no variables in a probe, and the image may lack a shell.
         _ => findings.note(&written.place, member.key("healthcheck"), VISIBLE_VARIABLE),

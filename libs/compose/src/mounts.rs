@@ -247,6 +247,14 @@ impl MountTranslator<'_, '_> {
                 self.note(mount, "the local path does not exist, so the volume begins as an empty directory");
                 return self.directory(mount, path, false);
             }
+            Err(error) if error.kind() == ErrorKind::NotFound => {
+                let relative = path.strip_prefix(&self.draft.project.directory).unwrap_or(path);
+                let shown = if mount.from_variable { "its path".into() } else { relative.to_string_lossy() };
+                Err(format!(
+                    "{shown} does not exist on this machine: create it, or write `bind: {{create_host_path: true}}` \
+                     for an empty directory"
+                ))
+            }
             _ => SmallFile::read(files, path).map(|file| Some(SmallContent::File(file))),
         };
         match content {

@@ -51,6 +51,10 @@ pub(crate) fn container(
     };
     image(draft, member, images, &mut container);
     let findings = &mut draft.findings;
+    if let Some(directory) = service.working_dir.as_ref().filter(|directory| directory.from_variable) {
+        let message = "the value of a variable stands in the workload, and not in a Secret";
+        findings.note(&directory.place, member.key("working_dir"), message);
+    }
     let mut hidden = BTreeMap::new();
     for (name, value) in &service.environment {
         if env_name(name).is_err() {
@@ -119,6 +123,13 @@ fn words(list: Option<&Written<Vec<String>>>, prefix: &str, hidden: &mut BTreeMa
     names.iter().map(|name| format!("$({name})")).collect()
 }
 
+/// Whether a shell would take the word for `NAME=VALUE`.
+fn is_assignment(word: &str) -> bool {
+    word.split_once('=').is_some_and(|(name, _)| {
+        !name.is_empty() && name.bytes().all(|byte| byte.is_ascii_alphanumeric() || byte == b'_')
+    })
+}
+
 fn command(
     member: &PodMember,
     container: &mut Container,
@@ -126,6 +137,13 @@ fn command(
     findings: &mut ComposeFindings,
 ) {
     let service = member.service;
+    let entrypoint = service.entrypoint.as_ref().filter(|list| !list.value.iter().all(String::is_empty));
+    let (key, first) =
+        if entrypoint.is_some() { ("entrypoint", entrypoint) } else { ("command", service.command.as_ref()) };
+    if let Some(list) = first.filter(|list| list.value.first().is_some_and(|word| is_assignment(word))) {
+        let message = "no shell runs this, so NAME=VALUE at its start sets no variable: move it to `environment`";
+        findings.note(&list.place, member.key(key), message);
+    }
     let arguments = words(service.command.as_ref(), "MINIPOD_COMMAND", hidden);
     match &service.entrypoint {
         Some(entrypoint) if entrypoint.value.iter().all(String::is_empty) => {

@@ -157,9 +157,18 @@ fn options(args: &ConnectionArgs, servers: &str, context: Option<&ResolvedContex
         impersonation,
         proxy: context.and_then(|context| context.proxy.clone()),
         traceparent: traceparent(),
-        on_warning: |warning| print_stderr!("warning: {warning}"),
+        on_warning: |warning| {
+            if WITHOUT_WARNINGS.try_with(|()| ()).is_err() {
+                print_stderr!("warning: {warning}");
+            }
+        },
         ..Options::servers(servers)
     })
+}
+
+tokio::task_local! {
+    /// In its scope, the API server's warnings are not printed.
+    pub static WITHOUT_WARNINGS: ();
 }
 
 /// The trace context of the program that runs minictl, from the variable `TRACEPARENT`. An invalid value causes only a

@@ -147,3 +147,18 @@ fn printed(result: &Result<ComposePlan, ComposeProblems>, shown: &[&str]) -> Str
     plan.notes.iter().for_each(|note| _ = writeln!(out, "note: {note}"));
     out
 }
+
+#[test]
+fn a_misplaced_variable_gets_a_note_without_its_value() {
+    for (keys, expected) in [
+        ("command: 'A=${S} psql'", "services.a.command: no shell"),
+        ("entrypoint: 'A=${S} psql'", "services.a.entrypoint: no shell"),
+        ("working_dir: '/${S}'", "services.a.working_dir: the value of a variable"),
+        ("entrypoint: env, command: 'A=${S} psql'", ""),
+        ("command: '--password=${S}'", ""),
+    ] {
+        let notes = printed(&plan_of(&format!("services:\n  a: {{image: a, {keys}}}\n--- .env\nS=hunter2")), &[]);
+        assert!(notes.contains(expected) && !notes.contains("hunter2"), "{keys}: {notes}");
+        assert_eq!(notes.is_empty(), expected.is_empty(), "{keys}: {notes}");
+    }
+}

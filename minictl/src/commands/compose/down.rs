@@ -59,6 +59,11 @@ pub async fn run(connection: &Connection, project: &ComposeOptions, options: &Co
     found.retain(is_chosen);
     if found.is_empty() {
         print_note!("the project {namespace} has nothing to remove");
+        let others = stored::of_other_projects(connection, &namespace).await?;
+        if !others.is_empty() {
+            let command = stored::hand_over_command(&others, &namespace);
+            print_note!("its namespace has objects of another project, as after a restore. Hand them over: {command}");
+        }
     }
     let at = |turn| found.iter().filter(|object| turn_of(object) == turn).collect::<Vec<_>>();
     stored::remove(connection, &at(RemovalTurn::AtOnce), timeout).await?;

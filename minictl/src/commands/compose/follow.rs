@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 use std::convert::Infallible;
+use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::join_all;
@@ -11,7 +12,7 @@ use minipod_compose::PlannedUpload;
 use minipod_proto::v1::{LogsRequest, Object};
 use minipod_proto::{Kind, Resource};
 use tokio::sync::watch;
-use tokio::time::{Instant, sleep, sleep_until};
+use tokio::time::{Instant, sleep, sleep_until, timeout_at};
 
 use super::changes::{ServiceGroup, find_same, needs_new_service};
 use super::stages::{self, AppliedGroup, GroupStage, WatchedProject};
@@ -129,8 +130,13 @@ impl ProjectWriter<'_> {
         };
         // The sender outlives this function, so the channel never fails.
         let _ = watched.wait_for(is_listed).await;
-        let mut board =
-            StageBoard { groups, stages: vec![GroupStage::Due; groups.len()], line: ProgressLine::default() };
+        let mut board = StageBoard {
+            groups,
+            stages: vec![GroupStage::Due; groups.len()],
+            printed: vec![String::new(); groups.len()],
+            began: Instant::now(),
+            line: ProgressLine::default(),
+        };
         let mut applied: Vec<Option<(AppliedGroup, Instant)>> = groups.iter().map(|_| None).collect();
         let (mut uploads, mut uploaded) = (FuturesUnordered::new(), BTreeSet::new());
         let mut deadline = waiting::deadline(self.timeout);
@@ -181,9 +187,22 @@ impl ProjectWriter<'_> {
                         board.set(position, GroupStage::Failed(why));
                     }
                 }
-                () = sleep_until(deadline), if uploads.is_empty() => board.give_up(self.timeout),
+                () = sleep_until(deadline), if uploads.is_empty() => {
+                    board.give_up(self.timeout, &self.with_events(project).await);
+                }
             }
         }
+    }
+
+    /// Adds the present events, if they come soon. Only they tell of a failed mount or probe.
+    async fn with_events(&self, mut project: WatchedProject) -> WatchedProject {
+        let query = Query::namespace(self.namespace);
+        let listing = self.connection.client.list_objects(Kind::Event, &query);
+        if let Ok(Ok(list)) = timeout_at(Instant::now() + LONGEST_PAUSE, listing).await {
+            project.events.by_name =
+                list.items.into_iter().map(|event| (event.meta().name.clone(), Arc::new(event))).collect();
+        }
+        project
     }
 
     async fn upload(&self, position: usize, pod: String, upload: &PlannedUpload) -> (usize, Result<(), String>) {
@@ -218,15 +237,25 @@ impl ProjectWriter<'_> {
 struct StageBoard<'a> {
     groups: &'a [ServiceGroup<'a>],
     stages: Vec<GroupStage>,
+    /// The last printed state of each group.
+    printed: Vec<String>,
+    began: Instant,
     line: ProgressLine,
 }
 
 impl StageBoard<'_> {
     fn set(&mut self, position: usize, stage: GroupStage) {
-        let is_new = stage.text() != self.stages[position].text();
-        if is_new && (stage.is_final() || !ProgressLine::has_terminal()) {
-            // The error of the command has the cause.
-            let state = if matches!(stage, GroupStage::Failed(_)) { "has failed" } else { stage.text() };
+        // The error of the command has the cause of a failure.
+        let state = match (&self.stages[position], &stage) {
+            (GroupStage::Waiting(_), GroupStage::Failed(_)) => "is left as it was",
+            (_, GroupStage::Failed(_)) => "has failed",
+            _ => stage.text(),
+        };
+        // An unchanged service passes these stages too.
+        let is_passing = state == GroupStage::Due.text()
+            || (matches!(stage, GroupStage::Waiting(_)) && self.began.elapsed() < LONGEST_PAUSE);
+        if state != self.printed[position] && !is_passing && (stage.is_final() || !ProgressLine::has_terminal()) {
+            state.clone_into(&mut self.printed[position]);
             self.line.clear();
             print_progress!("{}: {}", text::line(&self.groups[position].title), text::line(state));
         }
@@ -239,9 +268,12 @@ impl StageBoard<'_> {
         self.line.show(&text::line(&parts.join(" | ")));
     }
 
-    fn give_up(&mut self, timeout: Duration) {
+    fn give_up(&mut self, timeout: Duration, project: &WatchedProject) {
         for position in 0..self.stages.len() {
-            let why = format!("is not ready after {} s: {}", timeout.as_secs(), self.stages[position].text());
+            let state = self.stages[position].text();
+            let warning = project.warning_about(&self.groups[position]).filter(|warning| !state.contains(*warning));
+            let warning = warning.map(|warning| format!("; last event: {warning}")).unwrap_or_default();
+            let why = format!("is not ready after {} s: {state}{warning}", timeout.as_secs());
             if !self.stages[position].is_final() {
                 self.set(position, GroupStage::Failed(why));
             }

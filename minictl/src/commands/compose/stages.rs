@@ -70,6 +70,13 @@ impl WatchedProject {
         (newest.r#type == "Warning").then_some(newest)
     }
 
+    /// The newest warning about a pod of this group that is not ready.
+    pub fn warning_about(&self, group: &ServiceGroup) -> Option<&str> {
+        let workload = self.workloads(group.workload.kind_of()).by_name.get(&group.workload.meta().name)?;
+        let mut unready = self.pods_of(workload).filter(|pod| !pod.condition_true("Ready"));
+        unready.find_map(|pod| self.last_warning(pod.uid())).map(|event| event.message.as_str())
+    }
+
     /// Why a Job can run no pod. `None` if a pod runs or is on its way.
     fn obstacle(&self, job: &Object, pods: &[&Pod]) -> Option<String> {
         let mut cause = None;
@@ -248,7 +255,13 @@ fn of_deployment(object: &Object, needs: &[Object], pods: &[&Pod], waited: Durat
     if is_released && sleep.is_some_and(|state| state.is_asleep() || state.is_stopping()) {
         return GroupStage::Done("sleeps");
     }
-    match progress::of(object) {
+    let mut conditions = fields::conditions(object).into_iter();
+    let refusal = conditions.find(|condition| condition.r#type == "ReplicaFailure" && condition.status == "True");
+    let progress = match (progress::of(object), refusal) {
+        (UpdateProgress::Going(_), Some(refusal)) => UpdateProgress::Going(format!("gets no pod: {}", refusal.message)),
+        (progress, _) => progress,
+    };
+    match progress {
         UpdateProgress::Done => GroupStage::Done("is ready"),
         UpdateProgress::Stuck(_) if phase == Some(ReleasePhase::GoingBack) => {
             GroupStage::Starting("has failed, and goes back".to_owned())
@@ -302,7 +315,9 @@ fn under_way(pods: &[&Pod], state: String) -> GroupStage {
         .iter()
         .flat_map(|pod| &pod.status().container_statuses)
         .any(|container| is_running(container) || ended_state(container).is_some() || container.restart_count > 0);
-    let state = trouble(pods).unwrap_or(state);
+    // The pod's own message asks for the `up` that is running.
+    let awaits_upload = pods.iter().any(|pod| waits_with(pod, &[fill::AWAITS_UPLOAD]));
+    let state = if awaits_upload { "waits for its directories".to_owned() } else { trouble(pods).unwrap_or(state) };
     if has_started { GroupStage::Started(state) } else { GroupStage::Starting(state) }
 }
 

@@ -30,7 +30,27 @@ pub async fn list(
     namespace: &str,
     is_needed: impl Fn(Kind) -> bool,
 ) -> Result<Vec<Object>, CliError> {
-    let (query, is_needed) = (&query(namespace), &is_needed);
+    list_by(connection, &query(namespace), is_needed).await
+}
+
+/// The names of the objects that have the label of another project, as after a restore into another namespace.
+pub async fn of_other_projects(connection: &Connection, namespace: &str) -> Result<Vec<String>, CliError> {
+    let labels = format!("{PROJECT_LABEL},{PROJECT_LABEL}!={namespace}");
+    let found = list_by(connection, &Query::namespace(namespace).with_labels(labels), |_| false).await?;
+    Ok(found.iter().map(objects::name).collect())
+}
+
+/// The command that gives objects to the project.
+pub fn hand_over_command(names: &[String], namespace: &str) -> String {
+    format!("minictl label {} -n {namespace} --overwrite {PROJECT_LABEL}={namespace}", names.join(" "))
+}
+
+async fn list_by(
+    connection: &Connection,
+    query: &Query,
+    is_needed: impl Fn(Kind) -> bool,
+) -> Result<Vec<Object>, CliError> {
+    let is_needed = &is_needed;
     let lists = REMOVABLE_KINDS.into_iter().chain([Kind::PersistentVolumeClaim]).map(|kind| async move {
         match connection.client.list_objects(kind, query).await {
             Err(ClientError::Denied { .. }) if !is_needed(kind) => Ok(Vec::new()),

@@ -7,9 +7,10 @@ use clap::Args;
 use futures_util::stream::{self, StreamExt};
 use minipod_api_types::HorizontalPodAutoscaler;
 use minipod_client::{ClientError, Query};
-use minipod_compose::{ComposePlan, PROJECT_LABEL};
+use minipod_compose::ComposePlan;
 use minipod_compose_file::{ComposeOptions, ComposeProblems};
 use minipod_proto::Kind;
+use minipod_proto::data_kinds::{BackupDestination, BackupPlan};
 use minipod_proto::v1::Object;
 
 use super::changes::{ProjectChanges, ServiceChoice, ServiceGroup, find_same, needs_new_service};
@@ -19,8 +20,8 @@ use super::stages::{GroupStage, WatchedProject};
 use super::{addresses, project, stored};
 use crate::args::duration_or_unlimited;
 use crate::commands::apply;
-use crate::connection::Connection;
-use crate::console::{self, print_note, print_progress};
+use crate::connection::{Connection, WITHOUT_WARNINGS};
+use crate::console::{self, print_note, print_progress, print_warning};
 use crate::error::{CliError, if_found};
 use crate::objects;
 use crate::view::text;
@@ -68,7 +69,8 @@ pub async fn run(connection: &Connection, project: ComposeOptions, options: &Com
     let is_forced = options.force_recreate;
     let writer = ProjectWriter { connection, namespace, stored: &stored, autoscaled, is_forced, timeout };
     create_namespace(connection, &unpinned).await?;
-    dry_run(&writer, choice.objects(&unpinned)).await?;
+    // These warnings would name objects that `up` is about to make. The real writes bring the true ones.
+    Box::pin(WITHOUT_WARNINGS.scope((), dry_run(&writer, choice.objects(&unpinned)))).await?;
 
     let plan = project::translate(&project, &images.load(connection).await?)?;
     let changes = ProjectChanges::decide(&plan, &choice, &stored, is_forced);
@@ -80,6 +82,12 @@ pub async fn run(connection: &Connection, project: ComposeOptions, options: &Com
     // The data of the other services needs its backups also if one service has failed.
     for object in &changes.last {
         writer.apply(object).await?;
+        // A team may lack the right to list the destinations.
+        if let Ok(all) = connection.client.list_objects(Kind::BackupDestination, &Query::namespace("")).await
+            && let Some(obstacle) = backup_obstacle(object, &all.items)
+        {
+            print_warning!("no backup will be made: {obstacle}; see: minictl get backupdestinations");
+        }
     }
     check_stages(&writer, &changes.groups, &stages, &watched).await?;
     stored::remove(connection, &changes.lost, timeout).await?;
@@ -88,6 +96,18 @@ pub async fn run(connection: &Connection, project: ComposeOptions, options: &Com
         print_note!("no service uses {name}. Its data stays until: minictl delete {name} -n {namespace}");
     }
     addresses::print_all(connection, (&plan, &choice), &stored, &watched).await
+}
+
+/// Why a BackupPlan cannot use its destination.
+pub fn backup_obstacle(plan: &Object, destinations: &[Object]) -> Option<String> {
+    let name = BackupPlan::read(plan)?.spec.destination;
+    // The name `default` also stands for the only destination.
+    let is_meant = |place: &&Object| place.meta().name == name || (name == "default" && destinations.len() == 1);
+    let Some(found) = destinations.iter().find(is_meant) else {
+        return Some(format!("destination {name:?} does not exist"));
+    };
+    let admits = BackupDestination::read(found)?.spec.admits(&plan.meta().namespace);
+    (!admits).then(|| format!("destination {name:?} is only for other namespaces"))
 }
 
 /// The names of the Deployments that have an autoscaler. Empty if the user may not list autoscalers.
@@ -134,11 +154,14 @@ async fn check_names(
             }
         }
     }
-    let Some(first) = foreign.first() else { return Ok(()) };
+    if foreign.is_empty() {
+        return Ok(());
+    }
     Err(CliError::failed(
         format!("the namespace {namespace} has objects that are not the project's: {}", foreign.join(", ")),
         format!(
-            "choose another project with -p, or hand each over: minictl label {first} -n {namespace} {PROJECT_LABEL}={namespace}"
+            "choose another project with -p. If they are meant for it, as after a restore, hand them over: {}",
+            stored::hand_over_command(&foreign, namespace)
         ),
     ))
 }
@@ -166,7 +189,13 @@ async fn dry_run(writer: &ProjectWriter<'_>, planned: impl Iterator<Item = &Obje
     if errors.is_empty() {
         return Ok(());
     }
-    errors.iter().for_each(console::report);
+    // A missing right gives nearly the same error for each object.
+    let (denials, others): (Vec<&CliError>, Vec<&CliError>) =
+        errors.iter().partition(|error| matches!(error, CliError::Client(ClientError::Denied { .. })));
+    others.into_iter().chain(denials.first().copied()).for_each(console::report);
+    if denials.len() > 1 {
+        print_note!("{} more objects are denied too. `up` needs at least the role edit", denials.len() - 1);
+    }
     Err(CliError::FailedWithoutHint("the API server refuses the project, so no service was changed".to_owned()))
 }
 

@@ -202,7 +202,7 @@ fn sub_path(mount: &VolumeMount, environment: &Environment) -> Result<String, Co
     }
     let inside = |part: Component<'_>| matches!(part, Component::Normal(_) | Component::CurDir);
     if path.is_empty() || !Path::new(&path).components().all(inside) {
-        return Err(wrong(format!("it becomes {path:?}, want a relative path without \"..\"")));
+        return Err(wrong("with the variables' values, want a relative path without \"..\"".to_owned()));
     }
     Ok(path)
 }
@@ -369,6 +369,6 @@ mod tests {
         assert_eq!(mounts(&|mount| mount.sub_path = "a/b".into()).expect("made").sub_path, "a/b");
         assert_eq!(part("logs/$(NAME)").expect("made").sub_path, "logs/web-0");
         assert!(part("$(HOME)").expect_err("unknown").contains("no variable \"HOME\""));
-        assert!(part("x/$(UP)").expect_err("leads out").contains("becomes \"x/..\""));
+        assert!(part("x/$(UP)").expect_err("leads out").contains("values, want a relative path"));
     }
 }

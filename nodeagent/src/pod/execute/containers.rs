@@ -180,7 +180,11 @@ pub(super) async fn start_container(
     });
     let (job, spec, process) = ready.await?;
     failpoint("start-container:before-request");
-    let started = shim(&job)?.start(spec).await.map_err(|error| match blame_limit(&job, error) {
+    let argument_count = spec.argv.len();
+    let started = shim(&job)?.start(spec).await;
+    let written = container(&job, name)?;
+    let started = started.map_err(|error| error.without_values(&written, argument_count));
+    let started = started.map_err(|error| match blame_limit(&job, error) {
         error if error.is_about_sub_path() => StepError::Config(crate::report::chain(&error)),
         error if error.is_containers_fault() => StepError::NotStarted { container: name.to_owned(), source: error },
         error => StepError::Shim(error),

@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use minipod_podshim::cleanup::CleanupError;
 use minipod_podshim::protocol::{Fault, FrameError, Refused};
+use minipod_proto::v1::Container;
 
 use minipod_fs::FileError;
 
@@ -60,6 +61,23 @@ impl ShimError {
         matches!(self, Self::Refused(refused) if refused.step == "open subPath")
     }
 
+    /// Names the program or the `subPath` of a failed start as the manifest does, because `$(NAME)` may stand for a
+    /// secret. `argument_count` is the length of the process's whole command.
+    #[must_use]
+    pub fn without_values(self, container: &Container, argument_count: usize) -> Self {
+        let Self::Refused(mut refused) = self else { return self };
+        let mounts = &container.volume_mounts;
+        // With more arguments, the program is the image's entrypoint.
+        let is_own_program = container.command.len() + container.args.len() == argument_count;
+        if refused.step == "run the program" && is_own_program {
+            refused.object = container.command.first().or(container.args.first()).cloned().unwrap_or_default();
+        } else if refused.step == "open subPath" && mounts.iter().all(|mount| mount.sub_path != refused.object) {
+            let expressions = mounts.iter().map(|mount| mount.sub_path_expr.as_str()).filter(|text| !text.is_empty());
+            refused.object = expressions.collect::<Vec<_>>().join(" or ");
+        }
+        Self::Refused(refused)
+    }
+
     /// The exit code with which a shell reports that it cannot run a program: 127 if the program does not exist, and
     /// 126 for other reasons. `None` if the error has nothing to do with the program.
     #[must_use]
@@ -92,7 +110,26 @@ fn refusal(refused: &Refused) -> String {
 
 #[cfg(test)]
 mod tests {
+    use minipod_proto::v1::VolumeMount;
+
     use super::*;
+
+    #[test]
+    fn a_failed_start_shows_no_value_of_a_variable() {
+        let container = Container {
+            args: vec!["$(A)".to_owned()],
+            volume_mounts: vec![VolumeMount { sub_path_expr: "x/$(A)".to_owned(), ..VolumeMount::default() }],
+            ..Container::default()
+        };
+        for (step, object, argument_count, expected) in [
+            ("run the program", "sesame", 1, "run the program $(A)"),
+            ("run the program", "/entrypoint", 2, "run the program /entrypoint"),
+            ("open subPath", "x/sesame", 1, "open subPath x/$(A)"),
+        ] {
+            let error = ShimError::Refused(Refused { step: step.into(), object: object.into(), ..Refused::default() });
+            assert_eq!(error.without_values(&container, argument_count).to_string(), expected);
+        }
+    }
 
     #[test]
     fn a_refusal_says_step_object_and_why() {

@@ -7,11 +7,12 @@ use minipod_proto::Kind;
 use minipod_proto::v1::Object;
 use serde_json::json;
 
-use super::{DB, MIGRATE, WEB, named, names, patched, plan, pod, stored_by, variant, watched};
+use super::{DB, MIGRATE, WEB, in_release, named, names, patched, plan, pod, stored_by, variant, watched};
 use crate::commands::compose::addresses::{checked_address, gets_further_port};
 use crate::commands::compose::build_order;
 use crate::commands::compose::changes::{ProjectChanges, ServiceChoice};
 use crate::commands::compose::stages::{AppliedGroup, after_apply};
+use crate::commands::compose::up::backup_obstacle;
 
 #[test]
 fn each_service_gets_a_shared_content_in_its_own_turn() {
@@ -114,5 +115,25 @@ fn a_build_follows_the_builds_of_its_contexts() {
             Err(error) => error.sentence(),
         };
         assert_eq!(found, expected);
+    }
+}
+
+#[test]
+fn a_refused_pod_is_named_at_once() {
+    let conditions = json!([{"type": "ReplicaFailure", "status": "True", "message": "exceeded quota"}]);
+    let workload = in_release(DB, &json!({"phase": "Watching", "set": "db-2"}), 0);
+    let workload = patched(&workload, &json!({"status": {"conditions": conditions}}));
+    let project = watched([workload.clone()]);
+    let stage = after_apply(&AppliedGroup { workload, needs: Vec::new() }, Duration::ZERO, &project);
+    assert_eq!(stage.text(), "gets no pod: exceeded quota");
+}
+
+#[test]
+fn a_missing_backup_destination_is_named() {
+    let nas = [Object::from_json(Kind::BackupDestination, json!({"metadata": {"name": "nas"}})).expect("an object")];
+    for (name, is_missing) in [("typo", true), ("nas", false), ("default", false)] {
+        let json = json!({"metadata": {"name": "compose", "namespace": "shop"}, "spec": {"destination": name}});
+        let obstacle = backup_obstacle(&Object::from_json(Kind::BackupPlan, json).expect("a plan"), &nas);
+        assert_eq!(obstacle == Some(format!("destination {name:?} does not exist")), is_missing, "{name}");
     }
 }
