@@ -15,10 +15,11 @@ exec podman --root "$HOME/storage" --runroot "$HOME/run" --tmpdir "$HOME/podman"
   --cgroup-manager cgroupfs --events-backend none "$@"
 "#;
 
-/// Makes the images that a user pulls. The program of Debian's redis-tools is the server if it has that name.
+/// Makes the images that a user pulls. podman builds on no image without a history, so it copies busybox. The program
+/// of Debian's redis-tools is the server if it has that name.
 const IMAGES: &str = r#"set -eo pipefail; chmod +x engine; mkdir -p backups redis/root/bin
 ./engine load --input target/images/busybox.oci.tar
-./engine tag minipod.local/busybox localhost/busybox:1.37
+printf 'FROM scratch\nCOPY --from=minipod.local/busybox / /\n' | ./engine build --tag localhost/busybox:1.37 --file - backups
 cd redis
 cp /usr/bin/redis-check-rdb root/bin/redis-server
 cp /usr/bin/redis-cli root/bin
