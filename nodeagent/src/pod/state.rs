@@ -133,6 +133,14 @@ impl PodStates {
         Some(state.borrow().clone())
     }
 
+    /// Waits until the pod begins to end, or is gone.
+    pub async fn ending(&self, uid: &Uid) {
+        let state = lock(&self.states).get(uid).cloned();
+        let Some(mut state) = state else { return };
+        // An error means that the worker and its pod are gone.
+        let _ = state.wait_for(|state| state.is_stopped || state.pod.is_terminal() || state.pod.is_terminating()).await;
+    }
+
     /// Waits until this run of the container, or the whole pod, has ended.
     pub fn run_over(&self, uid: &Uid, container: &str, attempt: u32) -> impl Future<Output = ()> + Send + use<> {
         let state = lock(&self.states).get(uid).cloned();

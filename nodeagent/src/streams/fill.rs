@@ -52,6 +52,7 @@ pub(super) async fn upload(
             })
         }
     };
+    let ending = host.states.ending(uid);
     let (host, name, (report, outcome)) = (Arc::clone(host), name.to_owned(), oneshot::channel());
     tokio::task::spawn_blocking(move || {
         let failed = |error: io::Error| {
@@ -67,7 +68,12 @@ pub(super) async fn upload(
         // An error means that nobody waits for the outcome any more.
         let _ = report.send(filled);
     });
-    let received = receive(tunnel, sender, outcome).await;
+    let received = tokio::select! {
+        // The files are given up if the other arm wins: the thread discards them when its queue closes.
+        received = receive(tunnel, sender, outcome) => received,
+        // The volume may go to another pod or node now, so it must not stay locked, open and written to.
+        () = ending => Err(Status::failed_precondition("the pod is ending: send the files to its successor")),
+    };
     stop.store(true, Ordering::Relaxed);
     received
 }

@@ -12,7 +12,7 @@ use minipod_proto::v1::Volume;
 
 use super::image::obtain_image;
 use super::{Job, StepError, blocking, unless_given_up};
-use crate::volumes::fill::empty::EmptyVolume;
+use crate::volumes::fill::empty::{EmptyVolume, is_unfinished};
 use crate::volumes::fill::image::{copy_directory, open_directory, stored_id};
 use crate::volumes::fill::{has_run, volumes_to_fill, whole_mounts};
 use crate::volumes::{VolumeError, fs_group, is_in_memory};
@@ -58,9 +58,14 @@ pub(super) async fn fill_volumes(job: &Job) -> Result<(), StepError> {
 /// Whether the volume is empty, or somebody is still filling it.
 async fn lacks_content(job: &Job, volume: &Volume) -> Result<bool, StepError> {
     let dir = job.paths().volume(&volume.name);
-    let look = move |_: &AtomicBool| match EmptyVolume::open(&dir, None, &AtomicBool::new(true)) {
-        Err(error) if error.kind() == io::ErrorKind::WouldBlock => Ok(true),
-        found => found.map(|empty| empty.is_some()),
+    let look = move |_: &AtomicBool| {
+        if is_unfinished(&dir) {
+            return Ok(true);
+        }
+        match EmptyVolume::open(&dir, None, &AtomicBool::new(true)) {
+            Err(error) if error.kind() == io::ErrorKind::WouldBlock => Ok(true),
+            found => found.map(|empty| empty.is_some()),
+        }
     };
     run(job, volume, Box::new(look)).await
 }

@@ -143,6 +143,15 @@ fn settle(top: &File) -> io::Result<()> {
     top.sync_all()
 }
 
+/// Whether the volume at `dir` has nothing but unfinished content. Unlike [`EmptyVolume::open`], this leaves that content
+/// alone: its writer may be another node, which the lock of a shared volume does not reach.
+#[must_use]
+pub fn is_unfinished(dir: &Path) -> bool {
+    let flags = OFlags::RDONLY | OFlags::DIRECTORY | OFlags::CLOEXEC;
+    let Ok(top) = fs::open(dir, flags, Mode::empty()).map(File::from) else { return false };
+    open_child(&top, WORK).is_ok_and(|work| open_child(&work, NEW).is_ok()) && matches!(is_filled(&top), Ok(false))
+}
+
 impl EmptyVolume {
     /// Opens the volume at `dir`, and finishes or discards an interrupted attempt. `None` if the volume has data, has
     /// been filled, or is no writable directory. Blocks while somebody else fills it, until `stop` is set.

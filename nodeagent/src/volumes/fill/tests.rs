@@ -9,7 +9,7 @@ use std::sync::atomic::AtomicBool;
 use minipod_podshim::protocol::IdRange;
 use serde_json::json;
 
-use super::empty::{EmptyVolume, NEW, WHOLE, WORK, path_of};
+use super::empty::{EmptyVolume, NEW, WHOLE, WORK, is_unfinished, path_of};
 use super::image::{copy_directory, open_directory};
 use super::*;
 
@@ -97,6 +97,8 @@ fn an_interrupted_attempt_is_finished_or_discarded() {
     ] {
         let dir = tempfile::tempdir().expect("a directory");
         files.iter().for_each(|file| put(&dir.path().join(file), file));
+        assert_eq!(is_unfinished(dir.path()), files == [new.as_str()], "{files:?}");
+        assert!(files.iter().all(|file| dir.path().join(file).exists()), "a look discards nothing");
         assert_eq!((open(dir.path()).is_some(), names(dir.path()).as_str()), (is_empty, left), "{files:?}");
         for file in files.iter().filter(|file| !file.starts_with(WORK)) {
             assert_eq!(fs::read_to_string(dir.path().join(file)).expect("it stays"), *file);
