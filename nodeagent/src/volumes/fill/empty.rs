@@ -143,8 +143,8 @@ fn settle(top: &File) -> io::Result<()> {
     top.sync_all()
 }
 
-/// Whether the volume at `dir` has nothing but unfinished content. Unlike [`EmptyVolume::open`], this leaves that content
-/// alone: its writer may be another node, which the lock of a shared volume does not reach.
+/// Whether the volume at `dir` has nothing but unfinished content. Unlike [`EmptyVolume::open`], this leaves that
+/// content alone: its writer may be another node, which the lock of a shared volume does not reach.
 #[must_use]
 pub fn is_unfinished(dir: &Path) -> bool {
     let flags = OFlags::RDONLY | OFlags::DIRECTORY | OFlags::CLOEXEC;
