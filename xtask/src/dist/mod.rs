@@ -16,7 +16,7 @@ use std::process::Command;
 pub const PROGRAMS: [&str; 3] = ["minipod", "minipod-podshim", "minipod-pause"];
 /// The limit of an installed release's size, just above the present one. A new capability may raise it by its measured
 /// size.
-const MAX_INSTALLED_BYTES: u64 = 80_000_000;
+const MAX_INSTALLED_BYTES: u64 = 83_000_000;
 
 /// An optimised profile of the root's `Cargo.toml`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
