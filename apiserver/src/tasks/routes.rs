@@ -5,6 +5,7 @@ use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use minipod_apiserver_nodes::{RouteTable, holders::AddressHolders, moving_addresses::AddressLists, peers};
 use minipod_apiserver_write::registry::Registry;
+use minipod_decisions::exposure;
 use minipod_proto::{
     Kind, Resource,
     v1::{EncryptionStage, Node, routes::Route},
@@ -52,6 +53,8 @@ pub async fn run(registry: Arc<Registry>, mut lists: AddressLists, table: watch:
         let moving = match &*lists.borrow_and_update() {
             _ if stage.stage == EncryptionStage::Off => BTreeMap::new(),
             Some(list) => holders.of(list),
+            // A server without the cluster's keys never gets a list.
+            None if exposure::stored_pool(&**cache).is_none() => BTreeMap::new(),
             // A table without the moving addresses would tell the nodes that there are none.
             None => continue,
         };
