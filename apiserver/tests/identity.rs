@@ -60,7 +60,7 @@ impl Secure {
         let pki = cluster.server.pki.wait().await;
         // The server checks the login of a node only with a filled cache.
         eventually("the first list", || async {
-            cluster.server.objects().await.list(list("Node", "")).await.map_err(|status| status.to_string())
+            cluster.server.objects().await.list(list("Node")).await.map_err(|status| status.to_string())
         })
         .await;
         let authority = Authority::from_pem(&pki.shared.authority_certificate, &pki.shared.authority_key);

@@ -9,11 +9,11 @@ use std::process::Command;
 /// Each fuzz target, with a directory of valid inputs to start from, if the project has one.
 const TARGETS: [(&str, Option<&str>); 26] = [
     ("manifest", Some("deploy/examples")),
-    ("compose_file", Some("fuzz/seeds/compose_file")),
-    ("compose_values", None),
     ("layer", None),
     ("image_config", Some("fuzz/seeds/image_config")),
     ("shim_protocol", None),
+    ("compose_file", Some("fuzz/seeds/compose_file")),
+    ("compose_values", None),
     ("kubernetes", None),
     ("job_indexes", None),
     ("acme_settings", None),

@@ -89,7 +89,7 @@ fn message(call: &str, kind: &str, place: &str) -> Vec<u8> {
         "Identities/CreateToken" => with!(CreateTokenRequest { namespace }).encode_to_vec(),
         "NodeImages/Named" => with!(NamedImagesRequest { node }).encode_to_vec(),
         "ImageBlobs/Read" => with!(ReadBlobRequest { node }).encode_to_vec(),
-        "ImageBlobs/ReportLoss" => with!(BlobLossReport { node }).encode_to_vec(),
+        "ImageBlobs/ReportLoss" => BlobLossReport { node }.encode_to_vec(),
         "NodeVolumes/Describe" => with!(DescribeVolumeRequest { node }).encode_to_vec(),
         "NodeVolumes/Report" => with!(NodeVolumesReport { node }).encode_to_vec(),
         "NodeVolumes/ReportExpansion" => with!(ExpansionReport { node }).encode_to_vec(),
