@@ -1,9 +1,9 @@
 //! Fuzzes an image's config and the lookup of its users. The store may accept or refuse the image, but must keep
 //! nothing of a refused one.
 //!
-//! An input consists of five texts, separated by NUL bytes: the config, a user, the image's `/etc/passwd` and
-//! `/etc/group`, and an index, whose architectures a keeper walks through. Because inputs are texts, people can read and
-//! write the seed files.
+//! An input has five texts, separated by NUL bytes: the config, a user, `/etc/passwd`, `/etc/group` and an index. The
+//! target reads each architecture of the index, as a keeper does. Inputs are texts, so people can read and write the
+//! seed files.
 #![no_main]
 
 mod common;

@@ -16,7 +16,8 @@ pub async fn visible(client: &Client) -> Vec<ClusterImage> {
     listed.unwrap_or_default().iter().filter_map(ClusterImage::read).collect()
 }
 
-/// The id of the image that `name` stands for, if it has this digest as its id or as that of a manifest, and has a copy.
+/// The id of the cluster's image `name`. `None` unless `digest` is its id or the digest of one of its manifests. Also
+/// `None` if no node has a copy.
 pub async fn cluster_id_of(client: &Client, name: &str, digest: &str) -> Option<String> {
     let image = ClusterImage::read(&client.get_object(Kind::ClusterImage, "", &object_name(name)).await.ok()?)?;
     let version = image.named_by(name).into_iter().find(|version| version.digests().any(|own| own == digest))?;

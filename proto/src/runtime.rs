@@ -5,8 +5,9 @@ use crate::v1::PodSpec;
 /// The handlers that a RuntimeClass may name for its pods to start. They all stand for ordinary Linux containers.
 pub const HANDLERS: [&str; 3] = ["minipod", "runc", "crun"];
 
-/// With a container's name after it, the annotation of a pod that replaces the user of that container's image. Its value
-/// is `USER` or `USER:GROUP`, each a number or a name that the image knows. `runAsUser` wins over it.
+/// The prefix of a pod's annotation; a container's name follows it. The annotation replaces the user of that
+/// container's image. Its value is `USER` or `USER:GROUP`, each a number or a name that the image knows. `runAsUser`
+/// overrides it.
 pub const USER_ANNOTATION_PREFIX: &str = "user.minipod.dev/";
 
 /// The handler of the pod's RuntimeClass, if nodes do not have it.

@@ -18,8 +18,8 @@ use super::{figure, millis, one_node, percentile};
 const ROUNDS: usize = 11;
 /// The pause between two requests to `web`. It limits the precision of the figures.
 const REQUEST_PAUSE: Duration = Duration::from_millis(5);
-/// The pause before the release, on both sides. minipod watches a first start for 5 s after `up` has ended, and a change
-/// in that time would wait for the rest.
+/// The pause before the release, for minipod and for Docker. minipod watches a first start for 5 s after `up` has
+/// ended. An earlier release would wait for that watch.
 const REST: Duration = Duration::from_secs(6);
 
 const FILE: &str = r#"x-server: &server

@@ -101,7 +101,7 @@ impl Cluster {
     /// When the cluster does not start.
     pub async fn start_with(options: Options) -> Cluster {
         let options = Options { store: store(), ..options };
-        // With named nodes, the cluster keeps no copies of these images. So they cost no time in its start and its backups.
+        // A load that names nodes makes no ClusterImage. So these images slow down neither the start nor the backups.
         let nodes = Vec::from_iter(options.nodes.iter().map(|node| format!("--node={}", node.name)));
         let local = LocalCluster::start(options).await.unwrap_or_else(|error| panic!("start the cluster: {error}"));
         let cluster = Cluster { local };

@@ -17,7 +17,7 @@ use crate::{
     transfer::{NodeStock, of_node},
 };
 
-/// The number of nodes that are asked for their room at a time. A large cluster has no need to ask all.
+/// The API server asks this many nodes at a time for their free space, so a large cluster costs no more.
 const ASKED_NODES: usize = 8;
 /// For this long, a node whose disk has failed is the last choice among those with room.
 const DISK_DISTRUST: Duration = Duration::from_secs(3_600);
@@ -118,8 +118,8 @@ impl ImageKeepers {
         Ok(left)
     }
 
-    /// Gives the best node the blobs that other nodes or `open` have. If its disk fails, the next node with room takes its
-    /// place. Returns the node's stock from before, and the blobs that it still lacks.
+    /// Copies blobs to the best node, from other nodes or from `open`. If its disk fails, the server tries the next
+    /// node with room. Returns the node's stock before the copy, and the blobs that the node still lacks.
     pub(crate) async fn fill_best(
         &self,
         nodes: Vec<String>,

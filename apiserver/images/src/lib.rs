@@ -1,6 +1,6 @@
-//! The API server's work for images that belong to the cluster. The server stores no byte of an image: it passes blobs
-//! from a client or a node to another node, and records the copies in ClusterImages. `minipod_decisions::cluster_images`
-//! has the decisions, and docs/design/images.md the reasons.
+//! The API server's work for images that belong to the cluster. The server stores no image. It passes blobs from a
+//! client or a node to another node, and records the copies in ClusterImages. The decisions are in
+//! `minipod_decisions::cluster_images`. docs/design/images.md has the reasons.
 //!
 //! | file | what it does |
 //! |---|---|

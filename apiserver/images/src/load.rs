@@ -1,5 +1,5 @@
-//! The steps of a load: one node gets the archive's files and describes the images, a second node gets a copy, the store
-//! records both, and the ready nodes unpack the images.
+//! The steps of a load. One node gets the archive's files and describes the images. A second node gets a copy. The API
+//! server records both copies, and the ready nodes unpack the images.
 
 use std::{
     collections::{BTreeMap, BTreeSet},

@@ -12,8 +12,8 @@ use minipod_proto::{
 use crate::ImageKeepers;
 
 impl ImageKeepers {
-    /// Removes the versions that these names or digests stand for. `summary` has the answers of the ready nodes, none of
-    /// which has refused. It gets the result for the keepers.
+    /// Removes the versions with these names or digests. Call it only if no ready node has refused. `summary` has the
+    /// answers of these nodes, and this function adds the result for the keepers.
     pub fn remove<'a>(
         &'a self,
         references: &'a [String],

@@ -46,8 +46,8 @@ impl ImageKeepers {
         ids
     }
 
-    /// Lets the first of the nodes that can do so unpack those of the references that are images of the cluster. Returns
-    /// that node; `None` if there is no such node or image.
+    /// Makes one node unpack the cluster's images among the references. It takes the first node whose agent can do
+    /// that, and returns its name. `None` if there is no such node, or if the cluster has none of the images.
     pub fn provide_on_one<'a>(
         &'a self,
         nodes: &'a [String],

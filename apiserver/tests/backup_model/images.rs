@@ -52,7 +52,7 @@ async fn restorable(world: &World) -> Vec<u64> {
     numbers
 }
 
-/// The layers that keepers were asked for since the last call.
+/// The layers that the backups have requested from keepers since the last call.
 fn asked(world: &World) -> Vec<u64> {
     let journal = std::mem::take(&mut world.state().journal);
     (0..4).filter(|number| journal.contains(&digest(*number))).collect()

@@ -85,8 +85,8 @@ impl FoundBlobs {
     }
 }
 
-/// The file of each digest in the newest backup that has one. Equal content has equal chunks in all backups, so an older
-/// file is never less damaged.
+/// Finds each digest's file in the newest backup that has one. All backups share the chunks of equal content. So an
+/// older backup has no less damaged copy.
 fn newest_files(
     catalog: &Catalog,
     chunks: &dyn Blobs,

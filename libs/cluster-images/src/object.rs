@@ -102,8 +102,7 @@ impl ClusterImage {
         self.status.conditions.iter().find(|condition| condition.r#type == kind && condition.status == "False")
     }
 
-    /// The versions that a pod's reference can stand for, whatever the node's architecture. A name with a tag stands for
-    /// the current versions.
+    /// The versions that a pod's image reference selects, for all architectures. A tag selects the current versions.
     pub fn named_by(&self, reference: &str) -> Vec<&ImageVersion> {
         named_versions(&self.spec.image, &self.status.versions, reference)
     }
@@ -165,8 +164,8 @@ pub fn version_for<'a>(
     versions.into_iter().max_by_key(|version| (rank(version), version.load))
 }
 
-/// See [`ClusterImage::named_by`]. A digest also stands for the versions that were loaded together with its own, so that
-/// a pod with a pinned image runs on nodes of each architecture.
+/// See [`ClusterImage::named_by`]. A digest also selects the other versions of the same load. So a pod with a pinned
+/// image runs on nodes of each architecture.
 pub(crate) fn named_versions<'a>(image: &str, versions: &'a [ImageVersion], reference: &str) -> Vec<&'a ImageVersion> {
     let digest = match reference.split_once('@') {
         Some((name, digest)) if repository(name) == repository(image) => digest,

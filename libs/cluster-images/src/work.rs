@@ -10,8 +10,9 @@ use crate::object::{ImageBlob, ImageVersion};
 /// Maximum size of a frame or message with the bytes of blobs.
 pub const BLOB_FRAME_BYTES: usize = 256 << 10;
 
-/// An order. The agent keeps each blob that `Missing`, `Receive` or `Describe` has found or stored for an hour, or until
-/// a later change of the table makes the node its keeper. The API server records the copy in that time.
+/// An order of the API server to an agent. `Missing`, `Receive` and `Describe` reserve the blobs that they find or
+/// store. The reservation lasts an hour, or until a new table makes the node their keeper. The API server records the
+/// copy in that time.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum ImageWork {
     /// Asks which of these blobs the node lacks. The answer is [`ImageAnswer::Missing`].
@@ -23,8 +24,8 @@ pub enum ImageWork {
     /// The agent sends the bytes of these blobs in the same way. NOT_FOUND, before any data: it lacks one. DATA_LOSS: a
     /// blob did not match its digest, and the agent has deleted it.
     Send(Vec<ImageBlob>),
-    /// Reads an archive whose files the node has as blobs, and checks that its layers can be unpacked. No name changes on
-    /// the node. The answer is [`ImageAnswer::Described`]. Afterwards the node has each blob that the answer names.
+    /// Reads an archive whose files the node has as blobs, and checks that the node can unpack its layers. The node's
+    /// images keep their names. The answer is [`ImageAnswer::Described`]. The node then has each blob of the answer.
     Describe {
         /// A single file with an empty path is the whole archive, perhaps compressed.
         files: Vec<ArchiveFile>,

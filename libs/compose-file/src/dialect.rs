@@ -11,8 +11,8 @@ use crate::{loading::Loading, problem::FilePlace};
 const MAX_MENDS: usize = 500;
 const MAX_INDENT: usize = 256;
 
-/// The text as valid YAML. If mends do not get there, the text stays as it is, because its first error is the nearest one
-/// to a missing bracket or quote.
+/// Corrects the text to valid YAML. If that fails, returns the original text. Its first error lies nearest to the
+/// missing bracket or quote.
 pub(crate) fn strict_yaml<'t>(loading: &Loading, place: &FilePlace, text: &'t str) -> Cow<'t, str> {
     let deepest = text.lines().map(|line| line.len() - line.trim_start_matches([' ', '-']).len()).max();
     let indent = " ".repeat(deepest.unwrap_or(0).min(MAX_INDENT) + 2);

@@ -19,8 +19,8 @@ pub struct Written<T> {
     pub value: T,
     /// The line of its key, or of its item in a list.
     pub place: FilePlace,
-    /// A part of the value came from a variable or an `env_file`. Such a value may be secret, so no message may have it.
-    /// The default in `${NAME:-default}` does not count, because it stands in the compose file.
+    /// Whether a part of the value came from a variable or an `env_file`. Messages must not show such a value, which
+    /// may be secret. The default in `${NAME:-default}` does not count, because the compose file shows it.
     pub from_variable: bool,
 }
 

@@ -23,8 +23,8 @@ pub fn service_of(meta: &ObjectMeta) -> Option<&str> {
     meta.labels.get(SERVICE_LABEL).map(String::as_str)
 }
 
-/// The project's objects in the order of their removal, with the claims last. The user must be allowed to list each kind
-/// that `is_needed`.
+/// Lists the project's objects in the order of their removal: claims come last. The user needs the right to list each
+/// kind for which `is_needed` is true.
 pub async fn list(
     connection: &Connection,
     namespace: &str,

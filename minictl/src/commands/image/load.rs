@@ -94,7 +94,7 @@ pub async fn run(connection: &Connection, options: &LoadArgs) -> Result<(), CliE
     table.print(results.len())
 }
 
-/// What to do about a node's error whose cause is the archive.
+/// The remedy for a node's error, if the archive has caused that error.
 fn advice(error: &str) -> Option<&'static str> {
     let known = [
         ("but the content is", "the archive is damaged, not the node: save the image again"),

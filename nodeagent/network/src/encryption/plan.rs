@@ -84,7 +84,7 @@ impl PlanInputs<'_> {
         foreign.filter(|ip| can_be_of_node(*ip, self.config.pod_cidr, self.cluster_cidr)).collect()
     }
 
-    /// The moving addresses with their holders. One that this machine holds counts too, because it may move at any time.
+    /// The holder of each moving address. Addresses of this machine count too, because they may move at any time.
     fn moving_addresses(&self) -> BTreeMap<Ipv4Addr, &str> {
         let moving = self.view.moving.iter().map(|(ip, holder)| (*ip, holder.as_str()));
         moving.filter(|(ip, _)| can_be_of_node(*ip, self.config.pod_cidr, self.cluster_cidr)).collect()
