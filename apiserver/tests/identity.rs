@@ -59,10 +59,7 @@ impl Secure {
         let cluster = cluster.await;
         let pki = cluster.server.pki.wait().await;
         // The server checks the login of a node only with a filled cache.
-        eventually("the first list", || async {
-            cluster.server.objects().await.list(list("Node")).await.map_err(|status| status.to_string())
-        })
-        .await;
+        cluster.server.until_cache_is_filled().await;
         let authority = Authority::from_pem(&pki.shared.authority_certificate, &pki.shared.authority_key);
         let address = cluster.server.secure.expect("a secure port");
         Secure { cluster, authority: authority.expect("the CA"), address, _files: files }
@@ -164,8 +161,6 @@ async fn a_connection_without_tls_learns_what_to_do() {
 #[tokio::test]
 async fn requests_that_are_not_grpc_need_a_login_too() {
     let secure = Secure::start().await;
-    // Wait until the server can answer a list request, so that `/readyz` below reports it as ready.
-    list_pods(secure.user("admin", MASTERS)).await.expect("an administrator");
     let config = minipod_identity::tls::client(&secure.trust(), None).expect("TLS");
     let connector = tokio_rustls::TlsConnector::from(std::sync::Arc::new({
         let mut config = config.as_ref().clone();

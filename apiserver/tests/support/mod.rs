@@ -186,6 +186,19 @@ impl Server {
         }
     }
 
+    /// Asks the port of the metrics, because a request to the API would appear in the audit log and in the metrics.
+    pub async fn until_cache_is_filled(&self) {
+        use tokio::io::{AsyncReadExt, AsyncWriteExt};
+        eventually("the cache is filled", || async {
+            let mut stream = tokio::net::TcpStream::connect(self.metrics).await.expect("the port of the metrics");
+            stream.write_all(b"GET /healthz HTTP/1.1\r\nHost: x\r\n\r\n").await.expect("sent");
+            let mut answer = String::new();
+            stream.read_to_string(&mut answer).await.expect("an answer");
+            if answer.starts_with("HTTP/1.1 200") { Ok(()) } else { Err(answer) }
+        })
+        .await;
+    }
+
     pub async fn channel(&self) -> Channel {
         let endpoint = Channel::from_shared(format!("http://{}", self.address)).expect("an address");
         endpoint.connect().await.expect("the server is reached")
