@@ -1,4 +1,4 @@
-# An app whose bad releases go back by themselves: docs/releases.md. A change of its ConfigMap is a release too.
+# An app whose bad releases go back by themselves: docs/guides/releases.md. A change of its ConfigMap is a release too.
 #
 #   minictl apply -f deploy/examples/guarded-release.yaml
 #   minictl patch configmap greeter -p '{"data":{"PORT":"eighty"}}'

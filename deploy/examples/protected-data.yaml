@@ -1,5 +1,5 @@
 # A notebook whose data outlives its machine: a second node keeps a copy, and a plan backs it up every night.
-# It needs two nodes with the package btrfs-progs, and a destination with the name nas (docs/backups.md).
+# It needs two nodes with the package btrfs-progs, and a destination with the name nas (docs/guides/backups.md).
 #
 #   minictl apply -f deploy/examples/protected-data.yaml
 #   minictl volume list            # the copy's node and age

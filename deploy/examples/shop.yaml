@@ -4,11 +4,11 @@
 #   minictl apply -f deploy/examples/shop.yaml
 #   minictl rollout status deployment/shop
 #   minictl get services           # shop answers on its node port at every node
-#   minictl expose deployment/shop --host shop.localhost   # a host name: docs/ingress.md
+#   minictl expose deployment/shop --host shop.localhost   # a host name: docs/guides/ingress.md
 #   minictl patch deployment shop -p '{"spec":{"template":{"metadata":{"labels":{"version":"2"}}}}}'
 #   minictl why deployment/shop
 #   minictl volume move data-db-0  # the database changes its node, with its data
-#   minictl backup create          # needs a destination: docs/backups.md
+#   minictl backup create          # needs a destination: docs/guides/backups.md
 #   minictl delete -f deploy/examples/shop.yaml   # the claim data-db-0 stays
 apiVersion: v1
 kind: Service

@@ -1,4 +1,4 @@
-# Two apps that sleep while nobody uses them: docs/sleep.md. The times are short so that you can watch it.
+# Two apps that sleep while nobody uses them: docs/guides/sleep.md. The times are short so that you can watch it.
 #
 #   minictl apply -f deploy/examples/sleep.yaml
 #   minictl get deployments -w     # after some seconds both are sleeping

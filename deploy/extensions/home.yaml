@@ -1,5 +1,5 @@
 # Two apps in two namespaces that share one wildcard certificate. Their `tls` names no Secret, and only leads HTTP to
-# HTTPS. docs/home.md gets the wildcard from a public CA. Here the cluster's own CA signs it:
+# HTTPS. docs/guides/home.md gets the wildcard from a public CA. Here the cluster's own CA signs it:
 #
 #   minictl gateway set 'default-certificate=*.home.example.org' private-domains=home.example.org
 #   minictl apply -f deploy/extensions/home.yaml

@@ -1,5 +1,5 @@
 # Prometheus, with the metrics of API servers, nodes and containers, and of each pod and Service that has the annotation
-# prometheus.io/scrape: "true". The nodes need no option for this. docs/monitoring.md shows its use.
+# prometheus.io/scrape: "true". The nodes need no option for this. docs/guides/monitoring.md shows its use.
 apiVersion: v1
 kind: Namespace
 metadata: {name: monitoring}

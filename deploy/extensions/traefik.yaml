@@ -1,4 +1,4 @@
-# The ingress controller traefik, at the ports 80 and 443 of every node. docs/ingress.md shows its use.
+# The ingress controller traefik, at the ports 80 and 443 of every node. docs/guides/ingress.md shows its use.
 apiVersion: v1
 kind: Namespace
 metadata: {name: traefik}

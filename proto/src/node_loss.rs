@@ -1,5 +1,5 @@
 //! Decides what happens to the pods of a node that is lost or has a NoExecute taint. The API server acts on these
-//! decisions, and `minictl why` shows them. `docs/lost-nodes.md` has the reasons.
+//! decisions, and `minictl why` shows them. `docs/guides/lost-nodes.md` has the reasons.
 //!
 //! A node is *silent* when no heartbeat has come for the time in the API server's flag `--node-grace`. A *movable* pod
 //! then starts on another node. It must never run twice, so it has a *deadline* at which its own node ends it. Each

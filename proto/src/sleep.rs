@@ -1,4 +1,4 @@
-//! The annotations and conditions of workloads that sleep while nobody uses them. `docs/sleep.md` describes them for
+//! The annotations and conditions of workloads that sleep while nobody uses them. `docs/guides/sleep.md` describes them for
 //! users.
 //!
 //! The user writes [`Settings`] on a workload. Its controller gives each pod a [`PodSleep`]. The node reports

@@ -3,7 +3,7 @@
 //!
 //! There are two tables of fields. [`REFUSED`] has the fields of core.proto that minipod does not support yet. A change
 //! that adds support deletes the row. `FOREIGN` has the fields that core.proto lacks. [`markdown`] prints [`REFUSED`]
-//! for docs/kubernetes-differences.md.
+//! for docs/reference/kubernetes-differences.md.
 
 use crate::{
     manifest::{Node, Tree},
@@ -101,7 +101,7 @@ fn walk(message: &Message, node: &Node, path: &str, problems: &mut Vec<Problem>)
     }
 }
 
-/// The table for docs/kubernetes-differences.md.
+/// The table for docs/reference/kubernetes-differences.md.
 pub fn markdown() -> String {
     let rows = REFUSED.iter().map(|row| format!("| `{}.{}` | {} |\n", row.message, row.field, row.why));
     "| field | why not |\n|---|---|\n".to_owned() + &rows.collect::<String>()
@@ -251,11 +251,15 @@ spec:
 
     #[test]
     fn the_docs_have_this_table() {
-        let file = concat!(env!("CARGO_MANIFEST_DIR"), "/../docs/kubernetes-differences.md");
+        let file = concat!(env!("CARGO_MANIFEST_DIR"), "/../docs/reference/kubernetes-differences.md");
         let text = std::fs::read_to_string(file).expect("read the page");
         let (begin, end) = ("<!-- unsupported:begin -->\n", "<!-- unsupported:end -->");
         let table = text.split_once(begin).and_then(|(_, rest)| rest.split_once(end)).map(|(table, _)| table);
         let table = table.expect("the marks are there");
-        assert!(table == markdown(), "put this between the marks in docs/kubernetes-differences.md:\n{}", markdown());
+        assert!(
+            table == markdown(),
+            "put this between the marks in docs/reference/kubernetes-differences.md:\n{}",
+            markdown()
+        );
     }
 }

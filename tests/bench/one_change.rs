@@ -1,5 +1,5 @@
 //! The benchmark `one-change`: the API server's CPU time for the change of one object, among some objects of its kind
-//! and among ten times as many. `docs/benchmarks.md` has the method.
+//! and among ten times as many. `docs/reference/benchmarks.md` has the method.
 
 use std::ops::Range;
 use std::path::Path;

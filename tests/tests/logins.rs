@@ -1,4 +1,4 @@
-//! Runs `minictl` against a real API server: the commands of docs/access.md, and those of testdata/logins.md.
+//! Runs `minictl` against a real API server: the commands of docs/guides/access.md, and those of testdata/logins.md.
 //!
 //! In these pages' code blocks of the language `console`, a line that starts with `$` is a command that must succeed.
 //! The lines below a command must appear in its output.
@@ -10,9 +10,9 @@ use std::time::{Duration, Instant};
 use minipod_tests::{cluster::bin_dir, port::free_port};
 use tempfile::TempDir;
 
-const MANUAL: &str = include_str!("../../docs/access.md");
+const MANUAL: &str = include_str!("../../docs/guides/access.md");
 
-/// An API server with the audit policy from docs/access.md, and a home directory in which minictl is configured to log
+/// An API server with the audit policy from docs/guides/access.md, and a home directory in which minictl is configured to log
 /// in as the administrator.
 struct Site {
     server: Child,

@@ -1,4 +1,4 @@
-//! Runs the script of docs/operator-tests.md as a user without any rights.
+//! Runs the script of docs/guides/operator-tests.md as a user without any rights.
 
 use std::fs::{self, Permissions};
 use std::os::unix::fs::PermissionsExt as _;
@@ -7,7 +7,7 @@ use std::process::{Command, Stdio};
 
 use minipod_tests::cluster::{bin_dir, text};
 
-const PAGE: &str = include_str!("../../docs/operator-tests.md");
+const PAGE: &str = include_str!("../../docs/guides/operator-tests.md");
 const USER: u32 = 54_321;
 
 /// Takes the place of the reader's tests.

@@ -1,5 +1,5 @@
 //! The encryption of Secrets in the store, with real processes: rotations, backups, and servers that lack the key. The
-//! tests run the commands of docs/secrets.md.
+//! tests run the commands of docs/guides/secrets.md.
 //!
 //! A *rotation* makes a new key and encrypts all Secrets with it. The tests *plant* a known value in Secrets, and then
 //! search files and logs for it as plain text.

@@ -1,4 +1,4 @@
-//! API servers on an etcd that demands TLS and a login, with the real programs and the commands of docs/install.md.
+//! API servers on an etcd that demands TLS and a login, with the real programs and the commands of docs/guides/install.md.
 
 use std::fs::{self, File};
 use std::process::{Child, Command};

@@ -21,7 +21,7 @@ use tonic::{Request, Response, Status};
 use crate::gateway::client::{Client, until_answer};
 use crate::gateway::site::ingress;
 
-const PAGE: &str = include_str!("../../docs/tracing.md");
+const PAGE: &str = include_str!("../../docs/guides/tracing.md");
 /// The trace and the span of the program that runs minictl.
 const CALLER: (&str, &str) = ("11112222333344445555666677778888", "aaaabbbbccccdddd");
 

@@ -53,7 +53,7 @@ pub fn install() -> Result<PathBuf, String> {
     Ok(root.join("bin"))
 }
 
-/// Runs the kubectl tests with the programs of `PACKAGES`. Then prints the table "What is tested" of `docs/kubectl.md`.
+/// Runs the kubectl tests with the programs of `PACKAGES`. Then prints the table "What is tested" of `docs/guides/kubectl.md`.
 ///
 /// # Errors
 /// As [`install`], and when a test fails.
@@ -64,8 +64,8 @@ pub fn run() -> Result<(), String> {
     images::build_base()?;
     unpack_kubectl()?;
     run::command(program.command().arg("--include-ignored").env("MINIPOD_JUDGES", programs))?;
-    let page = std::fs::read_to_string(run::root().join("docs/kubectl.md"))
-        .map_err(|e| format!("read docs/kubectl.md: {e}"))?;
+    let page = std::fs::read_to_string(run::root().join("docs/guides/kubectl.md"))
+        .map_err(|e| format!("read docs/guides/kubectl.md: {e}"))?;
     page.lines()
         .take_while(|line| *line != "## Kinds")
         .filter(|line| line.starts_with('|'))

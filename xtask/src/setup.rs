@@ -29,7 +29,7 @@ pub const BASE: &[Need] = &[
     need("iproute2", "ip", "a network namespace per node"),
     need("docker-registry", "docker-registry", "the registry of the pull tests"),
     need("skopeo", "skopeo", "fills it"),
-    need("dnsmasq-base", "dnsmasq", "the nameserver of the machines that run docs/install.md"),
+    need("dnsmasq-base", "dnsmasq", "the nameserver of the machines that run docs/guides/install.md"),
     need("pebble", "pebble", "the CA and the nameserver of the tests of ACME"),
     need("knot", "/usr/sbin/knotd", "the nameserver that takes the updates of ACME's dns-01"),
     need("openssl", "openssl", "checks the certificates of the gateway"),
@@ -54,12 +54,12 @@ pub const QUEUE: &[Need] = &[
 
 /// Packages that are needed to create a clean Debian root directory.
 pub const DEBOOTSTRAP: &[Need] = &[
-    need("debootstrap", "debootstrap", "makes the machines that run docs/install.md"),
+    need("debootstrap", "debootstrap", "makes the machines that run docs/guides/install.md"),
     need("wget", "wget", "downloads for debootstrap"),
 ];
 
 /// Packages whose daemons Debian starts after installation and at each boot, with their systemd units. The tests start
-/// their own daemons. Debian's daemons would occupy ports that a user needs, such as 2379, which docs/store.md uses for
+/// their own daemons. Debian's daemons would occupy ports that a user needs, such as 2379, which docs/guides/store.md uses for
 /// the API server's store.
 const DAEMONS: &[(&str, &str)] = &[
     ("haproxy", "haproxy"),
@@ -102,7 +102,7 @@ pub const BROWSER: &[Need] = &[
     need("libnss3-tools", "certutil", "lets it trust the cluster's CA"),
 ];
 
-/// Packages that the test of docs/first-hour.md needs.
+/// Packages that the test of docs/guides/first-hour.md needs.
 pub const FIRST_HOUR: &[Need] = &[
     need("podman", "podman", "builds the app's image"),
     // This package has the server's program too, and starts no daemon.

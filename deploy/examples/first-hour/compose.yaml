@@ -1,4 +1,4 @@
-# A web app that counts its visits in a database. docs/first-hour.md runs it.
+# A web app that counts its visits in a database. docs/guides/first-hour.md runs it.
 name: visits
 services:
   web:

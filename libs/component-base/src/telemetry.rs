@@ -4,7 +4,7 @@
 //! specification name a collector, the daemon also sends traces to it, as OTLP over gRPC. An example is
 //! `OTEL_EXPORTER_OTLP_ENDPOINT=http://127.0.0.1:4317`. The traces have the spans of [`crate::trace`], whatever
 //! `RUST_LOG` says. A wrong value of these variables is only a warning, because a daemon also works without a
-//! collector. docs/tracing.md lists the variables.
+//! collector. docs/guides/tracing.md lists the variables.
 
 use std::error::Error;
 use std::path::{Path, PathBuf};

@@ -66,7 +66,7 @@ impl Service {
         }
         Err(CliError::usage(
             format!("this machine has no systemd with the unit {}", self.unit()),
-            "install minipod's package (docs/install.md); `minictl up` starts a cluster without services",
+            "install minipod's package (docs/guides/install.md); `minictl up` starts a cluster without services",
         ))
     }
 

@@ -28,7 +28,7 @@ pub struct Sim {
 fn after_help() -> String {
     let lines: Vec<String> = strategy::ALL.iter().map(|(name, what, _)| format!("  {name:<16} {what}")).collect();
     format!(
-        "Strategies:\n{}\n\nThe page docs/scheduling-strategies.md shows and explains the plots of `sim all`.",
+        "Strategies:\n{}\n\nThe page docs/reference/scheduling-strategies.md shows and explains the plots of `sim all`.",
         lines.join("\n")
     )
 }
@@ -47,7 +47,7 @@ enum Study {
     Swf(Swf),
     /// Compares the strategies and the packing on pods and nodes from the CSV files of a GPU cluster.
     Trace(Trace),
-    /// Everything that docs/scheduling-strategies.md shows.
+    /// Everything that docs/reference/scheduling-strategies.md shows.
     All(Common),
 }
 

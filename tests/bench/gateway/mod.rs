@@ -1,7 +1,7 @@
 //! Measures the gateway beside nginx, haproxy and traefik: `cargo xtask bench gateway`. It prints lines of `key value`.
 //!
 //! Each proxy gets the first processor. The clients and the backend share the second. Arguments name the proxies to
-//! measure; the default is all four. `docs/benchmarks.md` has the method.
+//! measure; the default is all four. `docs/reference/benchmarks.md` has the method.
 
 mod configs;
 mod load;

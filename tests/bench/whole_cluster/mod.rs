@@ -1,5 +1,5 @@
 //! The benchmark `whole-cluster`: one machine of minipod beside one machine of Kubernetes, in turns.
-//! `docs/benchmarks.md` has the method.
+//! `docs/reference/benchmarks.md` has the method.
 //!
 //! For each turn of a side, this program starts itself in a private [`machine`]. There it starts minipod or
 //! [`kubernetes`], and [`measure`] prints the figures.

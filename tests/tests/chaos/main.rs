@@ -1,5 +1,5 @@
 //! The chaos tests. Each one starts a whole cluster of the real programs, puts it under load, breaks it, heals it, and
-//! checks the invariants. `docs/chaos.md` lists the faults and the invariants; `cargo xtask chaos` runs the tests.
+//! checks the invariants. `docs/development/chaos.md` lists the faults and the invariants; `cargo xtask chaos` runs the tests.
 //!
 //! | file | what it does |
 //! |---|---|

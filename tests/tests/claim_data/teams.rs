@@ -39,7 +39,7 @@ spec:
 
 const DENIED: &str = "cannot";
 
-/// Makes an account with a role in the namespace `shop`, as docs/access.md does.
+/// Makes an account with a role in the namespace `shop`, as docs/guides/access.md does.
 fn member(cluster: &Cluster, destination: &Destination, role: &str) -> User {
     let login = cluster.local.admin_kubeconfig();
     let admin = User::admin(cluster).in_namespace("shop").with_login(&login);

@@ -1,5 +1,5 @@
 //! A cluster comes back on other machines, from the backup's directory and its password alone, by the commands of
-//! docs/restore.md for daemons without systemd. tests/tests/install has `backup recover`.
+//! docs/guides/restore.md for daemons without systemd. tests/tests/install has `backup recover`.
 
 use std::fs;
 use std::path::Path;
@@ -13,7 +13,7 @@ use super::claims::{Keeper, claim_manifest, options, standby_class, until_standb
 use super::repository::Destination;
 use super::user::{User, both};
 
-const MANUAL: &str = include_str!("../../../docs/restore.md");
+const MANUAL: &str = include_str!("../../../docs/guides/restore.md");
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_whole_cluster_comes_back_on_other_machines() {

@@ -1,4 +1,4 @@
-//! Runs the commands of docs/first-hour.md, and checks what their comments promise. The blocks of the form `console`
+//! Runs the commands of docs/guides/first-hour.md, and checks what their comments promise. The blocks of the form `console`
 //! install machines, which tests/tests/install does. Here the machines `b` and `c` are cordoned until their section.
 
 use minictl::local::{NodeOptions, Options};
@@ -7,7 +7,7 @@ use minipod_tests::wait;
 
 use crate::manual::shell::Shell;
 
-const PAGE: &str = include_str!("../../../docs/first-hour.md");
+const PAGE: &str = include_str!("../../../docs/guides/first-hour.md");
 
 /// podman with a storage of its own.
 const ENGINE: &str = r#"#!/bin/sh

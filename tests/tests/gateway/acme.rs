@@ -202,7 +202,7 @@ async fn the_commands_for_a_home_bring_one_wildcard_for_two_namespaces() {
     shell.output_of(&format!("cp root.crt {}", authorities.path().display()));
     shell.save("tsig-key", "hmac-sha256:minipod:b25seSBmb3IgdGhlIHRlc3Rz\n");
     shell.output_of("minictl gateway set acme-ca=@https.crt acme-dns-wait=0");
-    for command in blocks(include_str!("../../../docs/home.md"), "").flat_map(str::lines) {
+    for command in blocks(include_str!("../../../docs/guides/home.md"), "").flat_map(str::lines) {
         // Whichever CA the page names, the test asks pebble.
         let words = command.split(' ').map(|word| match word.split_once('=') {
             Some((key @ "acme-directory", _)) => format!("{key}={}", pebble.directory),

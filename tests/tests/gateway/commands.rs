@@ -1,4 +1,4 @@
-//! Runs the commands of docs/ingress.md, and then breaks one part after the other for `minictl why`. The blocks of the
+//! Runs the commands of docs/guides/ingress.md, and then breaks one part after the other for `minictl why`. The blocks of the
 //! form `console` need public names, or another controller. All names here end in `.localhost`, so nothing asks a DNS
 //! server.
 
@@ -7,7 +7,7 @@ use minipod_tests::wait;
 
 use crate::manual::shell::Shell;
 
-const PAGE: &str = include_str!("../../../docs/ingress.md");
+const PAGE: &str = include_str!("../../../docs/guides/ingress.md");
 pub const HEALTHY: &str = "No step is wrong";
 
 /// The blocks of a page that have this language.

@@ -1,4 +1,4 @@
-//! Runs the commands of docs/gateway-api.md.
+//! Runs the commands of docs/guides/gateway-api.md.
 //! Then it breaks one part after the other, and checks that `minictl why` names the fault.
 
 use minipod_tests::cluster::{Cluster, bin_dir};
@@ -8,7 +8,7 @@ use super::commands::{HEALTHY, blocks, until_printed};
 use super::site::gateway_pids;
 use crate::manual::shell::Shell;
 
-const PAGE: &str = include_str!("../../../docs/gateway-api.md");
+const PAGE: &str = include_str!("../../../docs/guides/gateway-api.md");
 const EXAMPLE: &str = include_str!("../../../deploy/extensions/gateway.yaml");
 
 #[tokio::test]

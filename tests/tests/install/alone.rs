@@ -7,7 +7,7 @@ use crate::page::Page;
 pub fn with_the_package(page: &Page, network: &Network) {
     let machine = Machine::new(network, "alone", 3);
     assert!(page.run(&machine, "sh release/install.sh").contains("next: `minictl up`"));
-    machine.run("test -s /usr/share/doc/minipod/docs/store.md");
+    machine.run("test -s /usr/share/doc/minipod/docs/guides/store.md");
     machine.run("test -s /usr/share/man/man1/minictl-up.1.gz -a -s /usr/share/doc/minipod/sbom.cdx.json");
     page.run(&machine, "minictl demo");
 

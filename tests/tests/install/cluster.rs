@@ -68,9 +68,9 @@ fn run_the_first_pod(page: &Page, one: &Machine, two: &Machine) {
         printf 'GET / HTTP/1.0\\r\\n\\r\\n' >&3; tail -n 1 <&3; kill $!";
     assert_eq!(two.run(&format!("{forward} >&2 & {fetch}")), "welcome\n");
 
-    // This command of docs/images.md needs a registry, which the cluster of manual.rs does not have.
+    // This command of docs/guides/images.md needs a registry, which the cluster of manual.rs does not have.
     let pull = "minictl image pull nginx";
-    assert!(include_str!("../../../docs/images.md").contains(pull));
+    assert!(include_str!("../../../docs/guides/images.md").contains(pull));
     one.run(pull);
     page.run(one, "images/busybox");
     page.run(one, "images/toolbox");

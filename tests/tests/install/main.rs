@@ -1,4 +1,4 @@
-//! Runs the commands of docs/install.md as they stand on the page, on clean Debian machines with a real systemd. So it
+//! Runs the commands of docs/guides/install.md as they stand on the page, on clean Debian machines with a real systemd. So it
 //! also tests `cargo xtask dist`, the scripts in deploy/package and the units in deploy/systemd.
 
 mod alone;

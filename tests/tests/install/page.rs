@@ -1,11 +1,11 @@
-//! Finds the commands of docs/install.md, runs them on machines, and knows which ones have not run.
+//! Finds the commands of docs/guides/install.md, runs them on machines, and knows which ones have not run.
 
 use std::collections::BTreeSet;
 use std::sync::Mutex;
 
 use crate::machine::Machine;
 
-const TEXT: &str = include_str!("../../../docs/install.md");
+const TEXT: &str = include_str!("../../../docs/guides/install.md");
 
 /// Code within a sentence is a command if it begins with one of these programs.
 const PROGRAMS: [&str; 8] = [

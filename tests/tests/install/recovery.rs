@@ -1,4 +1,4 @@
-//! `backup recover` of docs/restore.md. A fresh machine takes the name of a dead one, and a second one has survived.
+//! `backup recover` of docs/guides/restore.md. A fresh machine takes the name of a dead one, and a second one has survived.
 
 use std::fs;
 
@@ -6,7 +6,7 @@ use crate::machine::{Machine, Network};
 use crate::switch_off;
 use crate::unpacked::{self, installed};
 
-const PAGE: &str = include_str!("../../../docs/restore.md");
+const PAGE: &str = include_str!("../../../docs/guides/restore.md");
 const LOAD: &str = "minictl image load images/busybox.oci.tar";
 /// An image of single nodes is in no backup.
 const OWN_IMAGE: &str = "--name minipod.local/own --node one --node two";

@@ -1,4 +1,4 @@
-//! The cases of docs/machines.md on installed machines: a missing disk, a wrong clock, and more than a year off.
+//! The cases of docs/guides/machines.md on installed machines: a missing disk, a wrong clock, and more than a year off.
 
 use minipod_clock::SHIFTS_VARIABLE;
 

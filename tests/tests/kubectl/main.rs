@@ -15,9 +15,9 @@ use minipod_tests::port::free_port;
 
 /// The pages whose commands must work as they stand.
 const PAGES: [&str; 3] = [
-    include_str!("../../../docs/kubectl.md"),
-    include_str!("../../../docs/services.md"),
-    include_str!("../../../docs/workloads.md"),
+    include_str!("../../../docs/guides/kubectl.md"),
+    include_str!("../../../docs/guides/services.md"),
+    include_str!("../../../docs/guides/workloads.md"),
 ];
 
 /// A shell with kubectl and the administrator's login.

@@ -1,12 +1,12 @@
-//! Runs the commands of docs/backups.md and docs/restore.md, and the example that the first page names. The blocks of
+//! Runs the commands of docs/guides/backups.md and docs/guides/restore.md, and the example that the first page names. The blocks of
 //! the form `console` need a lost machine, and tests/tests/claim_data and tests/tests/install have them.
 
 use minipod_tests::cluster::Cluster;
 
 use super::shell::Shell;
 
-const PAGE: &str = include_str!("../../../docs/backups.md");
-const RESTORE_PAGE: &str = include_str!("../../../docs/restore.md");
+const PAGE: &str = include_str!("../../../docs/guides/backups.md");
+const RESTORE_PAGE: &str = include_str!("../../../docs/guides/restore.md");
 
 /// The lines of the blocks that have no language.
 fn commands(page: &str) -> Vec<&str> {

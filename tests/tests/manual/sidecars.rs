@@ -1,4 +1,4 @@
-//! Runs the section "Try it" of docs/sidecars.md, and checks what its comments promise.
+//! Runs the section "Try it" of docs/guides/sidecars.md, and checks what its comments promise.
 
 use minipod_proto::Resource;
 use minipod_tests::cluster::Cluster;
@@ -6,7 +6,7 @@ use minipod_tests::{kernel, wait};
 
 use super::shell::Shell;
 
-const PAGE: &str = include_str!("../../../docs/sidecars.md");
+const PAGE: &str = include_str!("../../../docs/guides/sidecars.md");
 
 /// The section's first code block in this language.
 fn block(language: &str) -> &'static str {

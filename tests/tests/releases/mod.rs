@@ -20,7 +20,7 @@ use self::bad::{BadRelease, KINDS};
 use self::visitor::fetch;
 use crate::manual::shell::Shell;
 
-const PAGE: &str = include_str!("../../../docs/releases.md");
+const PAGE: &str = include_str!("../../../docs/guides/releases.md");
 
 fn address_of(cluster: &Cluster, app: &App) -> SocketAddr {
     (cluster.local.names().node_ip(0), app.node_port).into()

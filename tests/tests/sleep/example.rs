@@ -1,10 +1,10 @@
-//! Runs the section "Try it" of docs/sleep.md, and checks what its comments promise.
+//! Runs the section "Try it" of docs/guides/sleep.md, and checks what its comments promise.
 
 use minipod_tests::cluster::Cluster;
 
 use crate::manual::shell::Shell;
 
-const PAGE: &str = include_str!("../../../docs/sleep.md");
+const PAGE: &str = include_str!("../../../docs/guides/sleep.md");
 
 #[tokio::test(flavor = "multi_thread")]
 async fn the_commands_of_the_page_on_sleep_work() {

@@ -1,5 +1,5 @@
 //! `cargo xtask conformance`: runs Kubernetes' own test suite against clusters of minipod. The user brings the suite
-//! and its images. `docs/conformance.md` describes them.
+//! and its images. `docs/development/conformance.md` describes them.
 
 mod cluster;
 mod isolation;

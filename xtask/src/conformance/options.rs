@@ -77,7 +77,7 @@ impl Options {
         if missing.is_empty() {
             return Ok(());
         }
-        Err(format!("{} lacks {}: see docs/conformance.md", self.programs.display(), missing.join(", ")))
+        Err(format!("{} lacks {}: see docs/development/conformance.md", self.programs.display(), missing.join(", ")))
     }
 }
 

@@ -52,7 +52,7 @@ impl Registry {
             }
         }
         if registry.origins.is_empty() {
-            return Err(format!("{} has no *.tar: see docs/conformance.md", images.display()));
+            return Err(format!("{} has no *.tar: see docs/development/conformance.md", images.display()));
         }
         Ok(registry)
     }

@@ -69,9 +69,12 @@ pub fn documents(platform: Platform, prefix: &Path, sbom: &str) -> Result<(), St
     images::copy(&run::root().join("LICENSE"), &dir.join("copyright"))?;
     images::copy(&run::root().join("CHANGELOG.md"), &dir.join("CHANGELOG.md"))?;
     // Error messages name pages of the manual.
-    for folder in ["docs", "docs/design", "docs/scheduling-strategies"] {
-        let pages = run::entries(&run::root().join(folder))?.into_iter().filter(|file| file.is_file());
-        copy_into(pages, &dir.join(folder))?;
+    let mut folders = vec![PathBuf::from("docs")];
+    while let Some(folder) = folders.pop() {
+        let (inner, pages): (Vec<_>, Vec<_>) =
+            run::entries(&run::root().join(&folder))?.into_iter().partition(|entry| entry.is_dir());
+        copy_into(pages, &dir.join(&folder))?;
+        folders.extend(inner.iter().filter_map(|entry| entry.file_name()).map(|name| folder.join(name)));
     }
     for package in platform::PACKAGES {
         images::copy(

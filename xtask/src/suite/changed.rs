@@ -35,8 +35,8 @@ const CLUSTER_TESTS: &[(&str, &str)] = &[
     ("deploy/package/", "install"),
     ("deploy/systemd/", "install"),
     ("docs/", "manual"),
-    ("docs/install.md", "install"),
-    ("docs/operator-tests.md", "no_nodes"),
+    ("docs/guides/install.md", "install"),
+    ("docs/guides/operator-tests.md", "no_nodes"),
     ("libs/backup/", "claim_data upgrade"),
     ("libs/clock/", "clocks"),
     ("libs/cluster-images/", "cluster_images"),
@@ -181,11 +181,11 @@ mod tests {
         );
         assert_eq!(chosen("tests/tests/sleep/stop.rs"), "tests; tests; floors sleep");
         assert_eq!(chosen("tests/operator/operator.rs"), "tests/operator; tests tests/operator; floors operator");
-        assert_eq!(chosen("docs/install.md"), "tests; tests; floors install");
-        assert_eq!(chosen("docs/access.md"), "tests; tests; floors logins manual");
+        assert_eq!(chosen("docs/guides/install.md"), "tests; tests; floors install");
+        assert_eq!(chosen("docs/guides/access.md"), "tests; tests; floors logins manual");
         assert!(chosen("tests/testdata/logins.md").ends_with("; floors logins"));
         assert!(chosen("tests/testdata/kubeconfigs.sh").contains(" logins"));
-        assert!(chosen("docs/kubernetes-differences.md").starts_with("proto; proto; "));
+        assert!(chosen("docs/reference/kubernetes-differences.md").starts_with("proto; proto; "));
         for setting in ["Cargo.toml", "Cargo.lock"] {
             assert_eq!(Concerns::of(&[setting.to_owned()], &crates).crates.len(), crates.len());
         }

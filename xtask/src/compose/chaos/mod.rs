@@ -23,7 +23,7 @@ use std::time::{Duration, Instant, SystemTime};
 /// The time between two searches for a movable pod that runs twice.
 const SEARCH_EVERY: Duration = Duration::from_millis(100);
 /// The search for pods that run twice ignores the processes of a paused node, because they do nothing. After the pause
-/// it ignores them for this much longer, so that their supervisors have time to kill them (docs/lost-nodes.md,
+/// it ignores them for this much longer, so that their supervisors have time to kill them (docs/guides/lost-nodes.md,
 /// "Limits").
 const THAW: Duration = Duration::from_secs(2);
 

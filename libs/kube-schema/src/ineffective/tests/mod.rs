@@ -18,7 +18,7 @@ use crate::{
     table::{Field, OBJECT_META, Shape},
 };
 
-const DOCS: &str = "docs/kubernetes-differences.md";
+const DOCS: &str = "docs/reference/kubernetes-differences.md";
 /// A field is not read by a file with one of these in its path.
 const NO_READERS: [&str; 7] =
     ["test", "valid", "defaults", "ineffective", "libs/columns", "apiserver/kinds", "minictl"];
