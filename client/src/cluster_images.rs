@@ -51,13 +51,8 @@ impl Client {
             let mut api = ClusterImagesClient::new(channel).max_decoding_message_size(MAX_MESSAGE_BYTES);
             async move { Ok(api.load(ReceiverStream::new(queued)).await?.map(|news| (news, requests))) }
         };
-        let (stream, requests) = match self.call_for(IMAGES_TIMEOUT, operation.clone(), Retry::NeverSent, call).await {
-            // An earlier API server denies a call that it does not know, except to the group system:masters.
-            Err(ClientError::Denied { operation, message }) if message.contains(" cannot call /") => {
-                return Err(ClientError::Unsupported { operation, message });
-            }
-            begun => begun?,
-        };
+        let begun = self.call_for(IMAGES_TIMEOUT, operation.clone(), Retry::NeverSent, call).await;
+        let (stream, requests) = begun.map_err(ClientError::or_unknown_call)?;
         let mut news = AnswerStream { stream, operation };
         match news.next().await?.and_then(|message| message.news) {
             Some(News::Wanted(wanted)) => Ok(ClusterImageLoad { wanted: wanted.digests, news, requests }),

@@ -231,6 +231,17 @@ impl ClientError {
         ClientError::Unavailable { operation, message }
     }
 
+    /// Turns the denial of a call that the server does not know into `Unsupported`. An earlier API server answers so,
+    /// except to the group system:masters.
+    pub(crate) fn or_unknown_call(self) -> ClientError {
+        match self {
+            ClientError::Denied { operation, message } if message.contains(" cannot call /") => {
+                ClientError::Unsupported { operation, message }
+            }
+            other => other,
+        }
+    }
+
     /// Whether the object does not exist.
     #[must_use]
     pub fn is_not_found(&self) -> bool {

@@ -39,6 +39,7 @@ mod identities;
 mod inspections;
 mod login;
 mod options;
+mod problems;
 pub mod queue;
 pub mod reflector;
 mod servers;

@@ -241,6 +241,8 @@ pub fn needs(path: &str) -> Option<Needs> {
                 Rights(|bytes| Ok(vec![of_pod("list", "", UsageRequest::decode(bytes)?.namespace, String::new())]))
             }
             "Versions/Get" => Login,
+            // The service checks the right for each problem, and refuses a caller who may see none.
+            "Problems/List" => Login,
 
             "ClaimData/Measure" => Rights(|bytes| {
                 let MeasureClaimsRequest { namespace, claim } = MeasureClaimsRequest::decode(bytes)?;

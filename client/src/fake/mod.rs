@@ -7,6 +7,7 @@ mod access;
 mod backups;
 mod cluster_images;
 mod objects;
+mod problems;
 
 use std::collections::{BTreeMap, HashMap};
 use std::net::SocketAddr;
@@ -23,8 +24,9 @@ use minipod_proto::v1::image_recovery_server::ImageRecoveryServer;
 use minipod_proto::v1::images_server::ImagesServer;
 use minipod_proto::v1::objects_server::ObjectsServer;
 use minipod_proto::v1::pod_access_server::PodAccessServer;
+use minipod_proto::v1::problems_server::ProblemsServer;
 use minipod_proto::v1::scheduling_server::SchedulingServer;
-use minipod_proto::v1::{ImageLoadStart, LogsRequest, Object, Time, copy_frame, watch_event};
+use minipod_proto::v1::{ImageLoadStart, LogsRequest, Object, ProblemList, Time, copy_frame, watch_event};
 use tokio::net::TcpListener;
 use tokio::runtime::Runtime;
 use tokio::sync::watch;
@@ -84,6 +86,7 @@ struct State {
     images: Vec<(ImageLoadStart, Vec<u8>)>,
     kept_images: cluster_images::KeptImages,
     backups: backups::Repositories,
+    problems: Option<ProblemList>,
     copy_out: Vec<copy_frame::Frame>,
     copied_in: Vec<Vec<copy_frame::Frame>>,
 }
@@ -116,6 +119,7 @@ impl Fake {
             .add_service(BackupCareServer::new(backups::FakeCare(shared.clone())))
             .add_service(ClusterImagesServer::new(cluster_images::FakeKeepers(shared.clone())))
             .add_service(ImageRecoveryServer::new(cluster_images::FakeKeepers(shared.clone())))
+            .add_service(ProblemsServer::new(problems::FakeProblems(shared.clone())))
             .add_service(ImagesServer::new(shared.clone()));
         // If the server fails, the test's next call shows it.
         runtime.spawn(router.serve_with_incoming(TcpListenerStream::new(listener)));
