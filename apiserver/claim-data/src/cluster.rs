@@ -47,6 +47,7 @@ pub struct Cluster {
     pub(crate) tunnels: Arc<Tunnels>,
     pub(crate) sessions: Arc<Sessions>,
     pub(crate) keeper: Arc<Keeper>,
+    pub(crate) image_keepers: ImageKeepers,
     /// How long a node may be silent.
     pub(crate) node_grace: Duration,
     pub(crate) places: Places,
@@ -66,16 +67,17 @@ impl Cluster {
     #[must_use]
     pub fn new(
         chain: &Arc<WriteChain>,
-        tunnels: &Arc<Tunnels>,
+        image_keepers: &ImageKeepers,
         sessions: &Arc<Sessions>,
         keeper: &Arc<Keeper>,
         node_grace: Duration,
     ) -> Arc<Cluster> {
         Arc::new(Cluster {
             chain: Arc::clone(chain),
-            tunnels: Arc::clone(tunnels),
+            tunnels: Arc::clone(&image_keepers.tunnels),
             sessions: Arc::clone(sessions),
             keeper: Arc::clone(keeper),
+            image_keepers: image_keepers.clone(),
             node_grace,
             places: Places::default(),
             turns: Turns::default(),
@@ -88,10 +90,6 @@ impl Cluster {
 
     pub(crate) fn cache(&self) -> &Cache {
         &self.chain.registry.cache
-    }
-
-    pub(crate) fn image_keepers(&self) -> ImageKeepers {
-        ImageKeepers::new(&self.chain.registry, &self.tunnels)
     }
 
     pub(crate) fn now_ms(&self) -> i64 {

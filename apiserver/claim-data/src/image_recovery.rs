@@ -32,7 +32,7 @@ struct ImageRestore {
 impl ClaimDataApi {
     async fn restore_images(&self, request: Request<BackupName>) -> Result<Response<RestoreImagesStream>, Status> {
         self.0.registry().catch_up().await?;
-        let keepers = self.0.image_keepers();
+        let keepers = self.0.image_keepers.clone();
         let images = keepers.images();
         let blobs = images.iter().flat_map(|image| &image.status.versions).flat_map(ImageVersion::blobs);
         let digests = BTreeSet::from_iter(blobs.map(|blob| blob.digest));

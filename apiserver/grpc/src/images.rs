@@ -40,6 +40,8 @@ pub struct ImagesApi {
     pub registry: Arc<Registry>,
     /// Requests reach the agents through these.
     pub tunnels: Arc<Tunnels>,
+    /// The nodes with the copies of the cluster's images.
+    pub keepers: ImageKeepers,
 }
 
 impl ImagesApi {
@@ -62,14 +64,10 @@ impl ImagesApi {
         Ok(ready)
     }
 
-    fn keepers(&self) -> ImageKeepers {
-        ImageKeepers::new(&self.registry, &self.tunnels)
-    }
-
     /// Leaves out the nodes on which one of the references names another image than it does in the cluster. A save must
     /// neither give that image, nor take its name away.
     async fn without_namesakes(&self, nodes: Vec<String>, references: &[String]) -> Result<Vec<String>, Status> {
-        let ids = self.keepers().ids_of(references);
+        let ids = self.keepers.ids_of(references);
         if ids.is_empty() {
             return Ok(nodes);
         }
@@ -210,7 +208,7 @@ impl ImagesApi {
         let mut summary = self.ask_all(nodes, &node_request, UNPACK_TIMEOUT).await;
         // A node refuses while one of its pods uses the image. That pod's successor needs the cluster's copy.
         if request.nodes.is_empty() && summary.nodes.iter().all(|node| node.error.is_empty()) {
-            self.keepers().remove(&request.images, &mut summary).await?;
+            self.keepers.remove(&request.images, &mut summary).await?;
         }
         Ok(Response::new(summary))
     }
@@ -243,7 +241,7 @@ impl ImagesApi {
         for node in nodes.iter().cloned().map(Some).chain([None]) {
             let node = match node {
                 Some(node) => node,
-                None => match self.keepers().provide_on_one(&nodes, &references).await? {
+                None => match self.keepers.provide_on_one(&nodes, &references).await? {
                     Some(node) => node,
                     None => break,
                 },

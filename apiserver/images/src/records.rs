@@ -25,7 +25,7 @@ pub struct ImageKeepers {
 }
 
 impl ImageKeepers {
-    /// Knows of no broken disk yet.
+    /// Knows of no broken disk yet. A server calls this once, so that all its parts avoid the same disks.
     pub fn new(registry: &Arc<Registry>, tunnels: &Arc<Tunnels>) -> ImageKeepers {
         ImageKeepers { registry: Arc::clone(registry), tunnels: Arc::clone(tunnels), disk_failures: Arc::default() }
     }

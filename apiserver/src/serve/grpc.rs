@@ -116,7 +116,7 @@ pub fn services(
     let scheduling = SchedulingApi { chain: chain() };
     let explaining = ExplainingApi::new(chain());
     let pod_access = PodAccessApi(PodStreams::new(chain(), tunnels()));
-    let images = ImagesApi { registry: registry(), tunnels: tunnels() };
+    let images = ImagesApi { registry: registry(), tunnels: tunnels(), keepers: parts.image_keepers.clone() };
     let stores = StoresApi { registry: registry(), members: parts.members.clone() };
     let gateway = GatewayApi { chain: chain(), tunnels: tunnels(), tables: parts.gateway.subscribe() };
     let inspections = InspectionsApi { registry: registry(), members: parts.members.clone(), tunnels: tunnels() };
@@ -133,7 +133,7 @@ pub fn services(
     services.add_service(ExplainingServer::new(explaining).max_decoding_message_size(EXPLANATION_LIMIT_BYTES));
     services.add_service(PodAccessServer::new(pod_access).max_decoding_message_size(REQUEST_LIMIT_BYTES));
     services.add_service(ImagesServer::new(images).max_decoding_message_size(REQUEST_LIMIT_BYTES));
-    let cluster_images = ClusterImagesApi { keepers: parts.image_keepers(), chain: chain() };
+    let cluster_images = ClusterImagesApi { keepers: parts.image_keepers.clone(), chain: chain() };
     services.add_service(ClusterImagesServer::new(cluster_images.clone()));
     services.add_service(ImageBlobsServer::new(cluster_images));
     services.add_service(NodeImagesServer::new(NodeImagesApi(registry())));

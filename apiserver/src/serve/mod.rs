@@ -138,6 +138,7 @@ struct Parts {
     metrics: Arc<Metrics>,
     pki: PkiSlot,
     keeper: Arc<Keeper>,
+    image_keepers: ImageKeepers,
     claim_data: Arc<claim_data::Cluster>,
 }
 
@@ -200,7 +201,8 @@ async fn start_parts(config: Config, shutdown: Shutdown) -> Result<Running, Star
         access,
         extensions: Arc::new(extensions),
     });
-    let claim_data = claim_data::Cluster::new(&chain, &tunnels, &sessions, &keeper, config.node_grace);
+    let image_keepers = ImageKeepers::new(&registry, &tunnels);
+    let claim_data = claim_data::Cluster::new(&chain, &image_keepers, &sessions, &keeper, config.node_grace);
     let (begun_sessions, new_sessions) = mpsc::channel(BEGUN_SESSIONS);
     let parts = Parts {
         addresses: watch::Sender::new(None),
@@ -215,6 +217,7 @@ async fn start_parts(config: Config, shutdown: Shutdown) -> Result<Running, Star
         metrics,
         pki: slot,
         keeper,
+        image_keepers,
         claim_data,
     };
 
@@ -283,7 +286,7 @@ impl Parts {
             tasks::site_certificates::run(chain, self.pki.clone(), self.gateway.subscribe(), leader),
             shutdown,
         );
-        let upkeep = ImageUpkeep::new(self.image_keepers(), self.chain.recorder.clone(), config.node_grace);
+        let upkeep = ImageUpkeep::new(self.image_keepers.clone(), self.chain.recorder.clone(), config.node_grace);
         let (cache, leader) = (Arc::clone(&self.registry.cache), Arc::clone(&controllers.leader));
         self.start_controller(ImageController { upkeep, cache, leader }, shutdown);
         let (chain, started) = (Arc::clone(&self.chain), self.registry.now());
@@ -321,10 +324,6 @@ impl Parts {
             let sessions = Arc::clone(&self.sessions);
             self.start_controller(ApiEndpointController { chain: chain(), sessions }, shutdown);
         }
-    }
-
-    fn image_keepers(&self) -> ImageKeepers {
-        ImageKeepers::new(&self.registry, &self.tunnels)
     }
 
     fn start_controller<C: Controller>(&self, controller: C, shutdown: &Shutdown) {

@@ -163,7 +163,7 @@ impl Origin for Run {
     }
 
     fn read_blob(&self, blob: &ImageBlob) -> BlobStream {
-        self.cluster.image_keepers().read(blob)
+        self.cluster.image_keepers.read(blob)
     }
 
     fn finish<'a>(&'a self, into: &'a LockedRepository, manifest: Manifest) -> BoxFuture<'a, Attempt<Manifest>> {
