@@ -71,14 +71,14 @@ impl ClusterImagesApi {
     /// Only the blobs of ClusterImages can be read. So no node gets a layer that another one has pulled with a Secret.
     async fn read_blob(&self, request: Request<ReadBlobRequest>) -> Result<Response<ReadStream>, Status> {
         let digest = request.into_inner().digest;
-        let mut blob = self.keepers.blob(&digest);
+        let mut blob = self.keepers.read_digest(&digest);
         if blob.is_none() {
             // Another API server may have recorded the image a moment ago.
             self.keepers.registry.catch_up().await?;
-            blob = self.keepers.blob(&digest);
+            blob = self.keepers.read_digest(&digest);
         }
         let blob = blob.ok_or_else(|| Status::not_found(format!("no image of the cluster has the blob {digest:?}")))?;
-        Ok(Response::new(self.keepers.read(&blob).map_ok(|data| ImageChunk { data }).boxed()))
+        Ok(Response::new(blob.map_ok(|data| ImageChunk { data }).boxed()))
     }
 
     async fn check_node(&self, request: Request<BlobLossReport>) -> Result<Response<BlobLossAnswer>, Status> {

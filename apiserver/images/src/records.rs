@@ -47,19 +47,17 @@ impl ImageKeepers {
         entries.iter().filter_map(|entry| ClusterImage::read(&entry.object)).collect()
     }
 
-    fn versions_with(&self, digest: &str) -> Vec<ImageVersion> {
+    pub(crate) fn versions_with(&self, digest: &str) -> Vec<ImageVersion> {
         let versions = self.images_with(digest).into_iter().flat_map(|image| image.status.versions);
         versions.filter(|version| version.blobs().iter().any(|blob| blob.digest == digest)).collect()
     }
 
-    /// The blob with this digest, if an image of the cluster has it.
-    pub fn blob(&self, digest: &str) -> Option<ImageBlob> {
-        self.versions_with(digest).iter().flat_map(ImageVersion::blobs).find(|blob| blob.digest == digest)
-    }
-
     /// The keepers of all versions with this blob, each once. Ready nodes with a whole copy come first.
     pub(crate) fn holders(&self, digest: &str) -> Vec<String> {
-        let versions = self.versions_with(digest);
+        self.holders_of(&self.versions_with(digest))
+    }
+
+    pub(crate) fn holders_of(&self, versions: &[ImageVersion]) -> Vec<String> {
         let mut holders: Vec<String> = versions.iter().flat_map(ImageVersion::keepers).cloned().collect();
         holders.retain(|node| self.registry.cache.has(Kind::Node, node));
         holders.sort();

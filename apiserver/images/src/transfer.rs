@@ -11,7 +11,7 @@ use futures_util::{
     stream::{self, BoxStream},
 };
 use minipod_apiserver_tunnels::{Party, Tunnel, frame};
-use minipod_cluster_images::{BLOB_FRAME_BYTES, ImageAnswer, ImageBlob, ImageWork};
+use minipod_cluster_images::{BLOB_FRAME_BYTES, ImageAnswer, ImageBlob, ImageVersion, ImageWork};
 use minipod_proto::v1::tunnel_frame::Frame;
 use tonic::{Code, Status};
 
@@ -88,6 +88,13 @@ impl ImageKeepers {
     /// Reads a blob of an image from its keepers. If one fails, the next one goes on. The caller checks the digest.
     pub fn read(&self, blob: &ImageBlob) -> BlobStream {
         self.read_from(self.holders(&blob.digest), blob)
+    }
+
+    /// As [`ImageKeepers::read`]. `None` if no image of the cluster has a blob with this digest.
+    pub fn read_digest(&self, digest: &str) -> Option<BlobStream> {
+        let versions = self.versions_with(digest);
+        let blob = versions.iter().flat_map(ImageVersion::blobs).find(|blob| blob.digest == digest)?;
+        Some(self.read_from(self.holders_of(&versions), &blob))
     }
 
     pub(crate) fn read_from(&self, nodes: Vec<String>, blob: &ImageBlob) -> BlobStream {
