@@ -318,6 +318,11 @@ impl Cache {
         self.read().kind(kind).objects.len()
     }
 
+    /// No object of this kind has changed after this revision.
+    pub fn changed_at(&self, kind: Kind) -> i64 {
+        self.read().kind(kind).changed_at
+    }
+
     /// Whether an object exists.
     pub fn has(&self, kind: Kind, key: &str) -> bool {
         self.read().kind(kind).objects.contains_key(key)

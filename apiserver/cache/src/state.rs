@@ -39,6 +39,8 @@ use crate::{
 pub(super) struct KindState {
     /// The indexes share these keys.
     pub objects: BTreeMap<Arc<str>, Arc<CachedObject>>,
+    /// See [`Cache::changed_at`].
+    pub changed_at: i64,
     groups: GroupIndex,
     recent: Recent,
     pub watchers: HashMap<u64, WatchSender>,
@@ -266,7 +268,10 @@ impl CacheState {
             next_watcher: self.next_watcher,
             ..CacheState::new(self.limits)
         };
-        self.kinds.iter_mut().for_each(|state| state.recent.restart(revision));
+        for state in &mut self.kinds {
+            state.recent.restart(revision);
+            state.changed_at = revision;
+        }
         self.history.restart(revision);
         for record in decoded {
             match record.content {
@@ -315,6 +320,7 @@ impl CacheState {
             let Some(change) = self.change_object(kind, key, entry, (revision, seen_us)) else { continue };
             let has_policies = !self.kind(Kind::NetworkPolicy).objects.is_empty();
             let state = &mut self.kinds[kind as usize];
+            state.changed_at = revision;
             for change in change.per_object() {
                 self.followers.iter().for_each(|follower| follower.offer(kind, &change, has_policies));
                 for id in state.concerned(&change) {

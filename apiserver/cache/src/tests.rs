@@ -347,6 +347,13 @@ fn news_are_what_has_happened_since() {
 }
 
 #[test]
+fn each_kind_has_the_revision_of_its_last_change() {
+    let cache = cache(Limits::default());
+    cache.apply(vec![put(11, "a", "", "x"), gone(12, "a")], 13);
+    assert_eq!((cache.changed_at(Kind::Pod), cache.changed_at(Kind::Node)), (12, 10));
+}
+
+#[test]
 fn labels_of_namespaces_have_a_revision() {
     let cache = cache(Limits::default());
     assert_eq!(cache.namespaces_relabelled(), 10);

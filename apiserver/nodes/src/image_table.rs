@@ -20,6 +20,8 @@ pub(super) struct AgentImages {
     watch: Subscription,
     /// The revision of each object that the agent knows; `None` before the first message.
     sent: Option<BTreeMap<String, i64>>,
+    /// `sent` has all changes of ClusterImages up to this revision.
+    sent_until: Option<i64>,
 }
 
 impl AgentImages {
@@ -30,7 +32,7 @@ impl AgentImages {
         }
         let filter = Filter::parse(Kind::ClusterImage, "", "", "")?;
         let watch = cache.subscribe(Kind::ClusterImage, filter, cache.revision())?.without_bookmarks();
-        Ok(Some(AgentImages { cache: Arc::clone(cache), node: node.to_owned(), watch, sent: None }))
+        Ok(Some(AgentImages { cache: Arc::clone(cache), node: node.to_owned(), watch, sent: None, sent_until: None }))
     }
 
     /// Waits for a change, and returns the messages for it. Cancel safe.
@@ -41,6 +43,11 @@ impl AgentImages {
 
     /// The messages that bring the agent's table up to date. Each has one row, because a row can be large.
     pub(super) fn unsent(&mut self) -> Vec<EncodedMessage> {
+        // The session calls this before each batch of pods.
+        let changed_at = self.cache.changed_at(Kind::ClusterImage);
+        if self.sent_until.replace(changed_at) == Some(changed_at) {
+            return Vec::new();
+        }
         let entries = self.cache.all(Kind::ClusterImage);
         let current = || entries.iter().map(|entry| (&entry.key, &entry.revision));
         if self.sent.as_ref().is_some_and(|sent| sent.iter().eq(current())) {
