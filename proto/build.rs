@@ -38,6 +38,7 @@ const NOT_IN_JSON: &[&str] = &[
     "NodeStatus.gateway",
     "NodeStatus.movingAddresses",
     "NodeStatus.network",
+    "NodeStatus.warnings",
     "NodeNetwork.stage",
     "NodePath.state",
     "PodSpec.helpers",
@@ -191,6 +192,7 @@ const BOXED: &[&str] = &[
     "NodeStatus.gateway",
     "NodeStatus.movingAddresses",
     "NodeStatus.network",
+    "NodeStatus.warnings",
 ];
 
 fn main() {

@@ -244,8 +244,9 @@ async fn a_pod_lives_and_goes_through_a_session() {
     let mut agent = Agent::connect(server, "n1").await;
     assert_eq!(agent.snapshot().await, ["early"]);
 
-    agent.send_message(agent_message::Message::Heartbeat(Heartbeat { sequence: 7 })).await;
-    assert_eq!(agent.next_message().await, server_message::Message::Heartbeat(Heartbeat { sequence: 7 }));
+    agent.send_message(agent_message::Message::Heartbeat(Heartbeat { sequence: 7, server_time_ms: 0 })).await;
+    let server_message::Message::Heartbeat(answer) = agent.next_message().await else { panic!("no heartbeat") };
+    assert!(answer.sequence == 7 && answer.server_time_ms > 0, "{answer:?}");
 
     let made = bound_pod(server, "late", "n1").await;
     let late = agent.upsert().await;
@@ -846,7 +847,7 @@ async fn a_session_elsewhere_counts_and_is_reached() {
     let mut sequence = 0;
     while begun.elapsed() < grace * 3 / 2 {
         sequence += 1;
-        agent.send_message(agent_message::Message::Heartbeat(Heartbeat { sequence })).await;
+        agent.send_message(agent_message::Message::Heartbeat(Heartbeat { sequence, server_time_ms: 0 })).await;
         agent.next_message().await;
         assert!(
             stored_node(first, "n1").await.is_ready(),

@@ -270,6 +270,14 @@ impl DataRecord {
         }
     }
 
+    /// Whether a spare copy is from a change that a restored store does not know.
+    #[must_use]
+    pub fn is_newer(&self, spare: &Spare) -> bool {
+        // A failed undo gives old data a higher epoch.
+        let has_later_epoch = spare.epoch > self.epoch && !self.undo_epochs.contains(&spare.epoch);
+        has_later_epoch && spare.role == Role::SetAside && spare.until.is_none()
+    }
+
     /// Adds a spare copy, in place of an earlier entry for the same copy.
     pub fn add_spare(&mut self, spare: Spare) {
         self.spares.retain(|other| !other.is_same_copy(&spare));

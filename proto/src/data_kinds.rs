@@ -49,6 +49,17 @@ pub fn password_secret(destination: &str) -> String {
     format!("backup-password-{destination}")
 }
 
+/// The destination with this name, among all of the cluster. The name `default` also stands for the only destination,
+/// because a team may not list the destinations.
+pub fn find_destination<'a, T>(all: &'a [T], name: &str, name_of: impl Fn(&T) -> &str) -> Option<&'a T> {
+    all.iter().find(|destination| name_of(destination) == name || (name == "default" && all.len() == 1))
+}
+
+/// The option of `minictl backup` that names a namespace, or the cluster for the empty one.
+pub fn scope_option(namespace: &str) -> String {
+    if namespace.is_empty() { "--cluster".to_owned() } else { format!("-n {namespace}") }
+}
+
 /// An object of one of these kinds.
 #[derive(Debug, Clone, Default, PartialEq, Deserialize)]
 #[serde(default)]
@@ -362,6 +373,16 @@ impl BackupPlan {
 
     pub fn author(&self) -> Option<Author> {
         serde_json::from_str(self.metadata.annotations.get(AUTHOR)?).ok()
+    }
+
+    /// Why the plan cannot use its destination. `all` has the destinations of the cluster.
+    pub fn destination_obstacle(&self, all: &[BackupDestination]) -> Option<String> {
+        let name = &self.spec.destination;
+        match find_destination(all, name, |destination| &destination.metadata.name) {
+            None => Some(format!("destination {name:?} does not exist")),
+            Some(found) if found.spec.admits(&self.metadata.namespace) => None,
+            Some(_) => Some(format!("destination {name:?} is only for other namespaces")),
+        }
     }
 
     /// The time after which the plan's next backup counts as overdue. `None` for a plan without a running schedule.

@@ -117,7 +117,7 @@ impl HollowNode {
                     // Cancel safe: if the other branch wins, no tick is lost.
                     _ = ticks.tick() => {
                         sequence += 1;
-                        let heartbeat = AgentMessage { message: Some(Message::Heartbeat(Heartbeat { sequence })) };
+                        let heartbeat = AgentMessage { message: Some(Message::Heartbeat(Heartbeat { sequence, server_time_ms: 0 })) };
                         if sender.send(heartbeat).await.is_err() { return }
                     }
                 }

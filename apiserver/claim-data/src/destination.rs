@@ -21,7 +21,7 @@ use minipod_proto::{
     claim_work::{Password, Work},
     data_kinds::{
         BackupDestination, DestinationSpec, PASSWORD_KEY, S3_KEYS, S3_TOKEN_KEY, S3Spec, SECRETS_NAMESPACE,
-        password_secret,
+        find_destination, password_secret,
     },
     quantity::Quantity,
     v1::{Object, Secret, object},
@@ -37,8 +37,6 @@ use crate::{
 
 /// The key files of the repositories are cheap to open, so a password must be too long to guess.
 const MIN_PASSWORD_CHARS: usize = 32;
-/// This name also stands for the only destination.
-const DEFAULT_NAME: &str = "default";
 
 /// An open destination. In all functions the empty namespace stands for the cluster's repository.
 pub struct Destination {
@@ -53,8 +51,7 @@ pub struct Destination {
 impl Destination {
     pub fn find(cluster: &Cluster, name: &str) -> Attempt<BackupDestination> {
         let all = cluster.cache().all(Kind::BackupDestination);
-        // A team may not list the destinations, so its minictl asks for the default.
-        let found = all.iter().find(|entry| entry.key == name || (name == DEFAULT_NAME && all.len() == 1));
+        let found = find_destination(&all, name, |entry| &entry.key);
         found.and_then(|entry| BackupDestination::read(&entry.object)).ok_or_else(|| {
             let names: Vec<&str> = all.iter().map(|entry| entry.key.as_str()).collect();
             let advice = match names.is_empty() {

@@ -45,8 +45,10 @@ impl Strategy for NodeStrategy {
         let gateway = new.status().gateway.clone();
         let moving_addresses = new.status().moving_addresses.clone();
         let network = new.status().network.clone();
+        let warnings = new.status().warnings.clone();
         let status = write.sent.status.clone().map(|status| follow_capacity(new.status(), status));
-        new.status = status.map(|status| NodeStatus { refused_ports, gateway, moving_addresses, network, ..status });
+        new.status =
+            status.map(|status| NodeStatus { refused_ports, gateway, moving_addresses, network, warnings, ..status });
         Ok(())
     }
 }

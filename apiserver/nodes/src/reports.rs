@@ -159,7 +159,7 @@ mod tests {
             assert_eq!(report.status.as_deref().map(|bytes| decode_status(bytes).expect("a status")), status);
             assert_eq!(report, Report::from(sent));
         }
-        let heartbeat = agent_message::Message::Heartbeat(Heartbeat { sequence: 3 });
+        let heartbeat = agent_message::Message::Heartbeat(Heartbeat { sequence: 3, server_time_ms: 0 });
         assert!(matches!(decoded(heartbeat.clone()), Inbound::Decoded(all) if all.message == Some(heartbeat)));
         assert!(matches!(decode_status(&[0xff]), Err(ApiError::Invalid(_))));
     }

@@ -316,7 +316,7 @@ impl Session<'_> {
     /// Handles one message of the agent. An error ends the session.
     fn receive(&self, message: agent_message::Message) -> Result<(), Status> {
         match message {
-            agent_message::Message::Heartbeat(Heartbeat { sequence }) => self.echo(sequence),
+            agent_message::Message::Heartbeat(Heartbeat { sequence, .. }) => self.echo(sequence),
             agent_message::Message::LeaseRequest(request) => self.renewals.submit(request),
             agent_message::Message::WakeRequest(request) => drop(self.wakes.try_send(request)),
             agent_message::Message::PodStatus(report) => self.reports.pod(report.into())?,
@@ -339,8 +339,8 @@ impl Session<'_> {
 
     /// Answers a heartbeat. A full channel drops the answer, but then other messages show that the server is alive.
     fn echo(&self, sequence: u64) {
-        let echo =
-            Box::new(ServerMessage { message: Some(server_message::Message::Heartbeat(Heartbeat { sequence })) });
+        let answer = Heartbeat { sequence, server_time_ms: self.shared.registry.now().unix_ms() };
+        let echo = Box::new(ServerMessage { message: Some(server_message::Message::Heartbeat(answer)) });
         if self.has_sent_snapshot.load(Relaxed) {
             let _ = self.out.try_send(Ok(EncodedMessage::Plain(echo)));
         } else {

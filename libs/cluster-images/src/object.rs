@@ -2,8 +2,8 @@
 #![allow(missing_docs, reason = "images.proto describes the fields")]
 
 use minipod_proto::{
-    Kind, images,
-    v1::{Condition, Document, Object, ObjectMeta},
+    Kind, features, images,
+    v1::{Condition, Document, Node, Object, ObjectMeta},
 };
 use serde::{Deserialize, Serialize};
 use sha2::{Digest as _, Sha256};
@@ -16,6 +16,12 @@ pub const AVAILABLE: &str = "Available";
 pub const REDUNDANT: &str = "Redundant";
 /// The readable part of an object's name is cut at this length, because a name has at most 253 bytes.
 const READABLE_NAME_BYTES: usize = 200;
+
+/// Whether a node's agent knows the images of the cluster.
+#[must_use]
+pub fn can_keep(node: &Node) -> bool {
+    node.status().declared_features.iter().any(|feature| feature == features::CLUSTER_IMAGES)
+}
 
 #[derive(Debug, Clone, Default, PartialEq, Deserialize)]
 #[serde(default)]

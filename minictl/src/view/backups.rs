@@ -1,5 +1,6 @@
 //! The tables and sentences of `minictl backup`.
 
+pub use minipod_proto::data_kinds::scope_option;
 use minipod_proto::data_kinds::{BackupDestination, PlanSpec};
 use minipod_proto::v1::{BackupSummary, ObjectMeta, Time, VerifiedBackups, destination_usage};
 
@@ -59,11 +60,6 @@ fn or(text: &str, otherwise: &str) -> String {
 
 fn counted(number: u64, noun: &str) -> String {
     format!("{number} {noun}{}", if number == 1 { "" } else { "s" })
-}
-
-/// The option that names a namespace, or the cluster for the empty one.
-pub fn scope_option(namespace: &str) -> String {
-    if namespace.is_empty() { "--cluster".to_owned() } else { format!("-n {namespace}") }
 }
 
 /// The command that lets a suspended plan go on.

@@ -89,10 +89,7 @@ fn role(role: Role) -> &'static str {
 
 /// The place of a spare copy and the remedy, if the copy is from a change that a restored store does not know.
 pub fn newer_data(claim: &PersistentVolumeClaim, spare: &Spare) -> Option<String> {
-    let data = claim.data();
-    // A failed undo gives old data a higher epoch.
-    let is_newer = spare.epoch > data.epoch && !data.undo_epochs.contains(&spare.epoch);
-    (is_newer && spare.role == Role::SetAside && spare.until.is_none()).then(|| {
+    claim.data().is_newer(spare).then(|| {
         format!(
             "newer data on node {} in {}, which no pod gets since the restore of the store. Copy the files that you \
              need, and then: minictl volume discard {} -n {}",

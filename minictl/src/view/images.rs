@@ -2,9 +2,9 @@
 
 use std::collections::BTreeSet;
 
-use minipod_cluster_images::{AVAILABLE, ClusterImage, ImageVersion, REDUNDANT, WANTED_COPIES};
+use minipod_cluster_images::{AVAILABLE, ClusterImage, ImageVersion, REDUNDANT, WANTED_COPIES, can_keep};
+use minipod_proto::Resource;
 use minipod_proto::v1::{Node, Pod};
-use minipod_proto::{Resource, features};
 
 use super::table::Table;
 use super::text::size;
@@ -65,10 +65,6 @@ pub fn unavailable(image: &ClusterImage) -> Option<String> {
         "image {name} is not available: {reason}. To get it back, {start}load it again, or run minictl backup \
          restore latest --cluster{removal}"
     ))
-}
-
-fn can_keep(node: &Node) -> bool {
-    node.status().declared_features.iter().any(|feature| feature == features::CLUSTER_IMAGES)
 }
 
 /// The warning of `minictl check`. One copy is all that a cluster of one node can have.
@@ -138,7 +134,7 @@ pub fn last_copies(images: &[ClusterImage], leaving: &[String], nodes: &[Node]) 
 #[cfg(test)]
 mod tests {
     use minipod_proto::v1::{Condition, Object, Time};
-    use minipod_proto::{Kind, manifest};
+    use minipod_proto::{Kind, features, manifest};
 
     use super::*;
 

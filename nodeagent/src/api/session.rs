@@ -311,7 +311,7 @@ impl Sessions {
                     handler.heartbeat();
                     // A full queue means that the connection stalls. Then the API server is silent too, and that ends
                     // the session.
-                    let _ = sender.try_send(wrap(Message::Heartbeat(Heartbeat { sequence })));
+                    let _ = sender.try_send(wrap(Message::Heartbeat(Heartbeat { sequence, server_time_ms: 0 })));
                 }
             }
         }

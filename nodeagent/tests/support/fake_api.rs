@@ -281,7 +281,9 @@ impl FakeApi {
     fn handle_message(&self, message: FromAgent) -> Option<ToAgent> {
         let mut state = self.state.lock().expect("lock");
         let answer = match message {
-            FromAgent::Heartbeat(Heartbeat { sequence }) => Some(ToAgent::Heartbeat(Heartbeat { sequence })),
+            FromAgent::Heartbeat(Heartbeat { sequence, .. }) => {
+                Some(ToAgent::Heartbeat(Heartbeat { sequence, server_time_ms: 0 }))
+            }
             FromAgent::PodStatus(report) => {
                 let ack = PodStatusAck { uid: report.uid.clone(), sequence: report.sequence, error: String::new() };
                 if let Some(status) = &report.status {

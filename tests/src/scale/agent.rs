@@ -220,7 +220,7 @@ impl Agent {
                 Some(count) = restarts.recv() => self.restart(count, &sender),
                 _ = heartbeats.tick() => {
                     sequence += 1;
-                    send(&sender, Message::Heartbeat(Heartbeat { sequence }));
+                    send(&sender, Message::Heartbeat(Heartbeat { sequence, server_time_ms: 0 }));
                 }
             }
         }

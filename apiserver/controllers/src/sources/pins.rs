@@ -3,10 +3,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use minipod_api_types::release_sources::{PINNED_IMAGES, pinned_images};
-use minipod_cluster_images::{ClusterImage, object_name};
+use minipod_cluster_images::{ClusterImage, can_keep, object_name};
 use minipod_proto::{
-    Kind, defaults, features, images, manifest,
-    v1::{Node, ObjectMeta, PodSpec},
+    Kind, defaults, images, manifest,
+    v1::{ObjectMeta, PodSpec},
 };
 use serde_json::Value as Json;
 
@@ -49,12 +49,12 @@ fn id_for(image: &str, pinned: Option<&str>, view: &dyn ClusterView) -> Option<S
     // An id stands for the other architectures only if they were loaded together. An older agent would ask a registry
     // for the id.
     let is_understood = current.iter().all(|version| version.load == first.load)
-        && !view.list(Kind::Node, "").iter().filter_map(|node| node.as_node()).any(has_older_agent);
+        && !view
+            .list(Kind::Node, "")
+            .iter()
+            .filter_map(|node| node.as_node())
+            .any(|node| node.is_ready() && !can_keep(node));
     is_understood.then(|| first.id.clone())
-}
-
-fn has_older_agent(node: &Node) -> bool {
-    node.is_ready() && !node.status().declared_features.iter().any(|feature| feature == features::CLUSTER_IMAGES)
 }
 
 /// Gives a new pod the pins of its ReplicaSet.

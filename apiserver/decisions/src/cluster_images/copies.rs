@@ -3,10 +3,10 @@
 use std::collections::BTreeMap;
 
 use minipod_cluster_images::{
-    AVAILABLE, ClusterImage, ClusterImageStatus, ImageVersion, REDUNDANT, WANTED_COPIES, object_name,
+    AVAILABLE, ClusterImage, ClusterImageStatus, ImageVersion, REDUNDANT, WANTED_COPIES, can_keep, object_name,
 };
 use minipod_proto::{
-    Kind, features,
+    Kind,
     v1::{Condition, Node, Time},
 };
 
@@ -59,12 +59,6 @@ impl KeeperState {
     fn is_alive(self) -> bool {
         self != KeeperState::Lost
     }
-}
-
-/// Whether a node's agent knows the images of the cluster.
-#[must_use]
-pub fn can_keep(node: &Node) -> bool {
-    node.status().declared_features.iter().any(|feature| feature == features::CLUSTER_IMAGES)
 }
 
 /// Whether a node can get the image of this name from other nodes.

@@ -100,14 +100,8 @@ pub async fn run(connection: &Connection, project: ComposeOptions, options: &Com
 
 /// Why a BackupPlan cannot use its destination.
 pub fn backup_obstacle(plan: &Object, destinations: &[Object]) -> Option<String> {
-    let name = BackupPlan::read(plan)?.spec.destination;
-    // The name `default` also stands for the only destination.
-    let is_meant = |place: &&Object| place.meta().name == name || (name == "default" && destinations.len() == 1);
-    let Some(found) = destinations.iter().find(is_meant) else {
-        return Some(format!("destination {name:?} does not exist"));
-    };
-    let admits = BackupDestination::read(found)?.spec.admits(&plan.meta().namespace);
-    (!admits).then(|| format!("destination {name:?} is only for other namespaces"))
+    BackupPlan::read(plan)?
+        .destination_obstacle(&Vec::from_iter(destinations.iter().filter_map(BackupDestination::read)))
 }
 
 /// The names of the Deployments that have an autoscaler. Empty if the user may not list autoscalers.
