@@ -45,6 +45,10 @@ pub struct Logs {
 }
 
 impl Logs {
+    pub(crate) fn new(stream: AnswerStream<LogChunk>) -> Logs {
+        Logs { stream, missed_lines: 0 }
+    }
+
     /// The next bytes; `None` at the end. Cancel safe.
     ///
     /// # Errors
@@ -348,7 +352,7 @@ impl Client {
         let operation = Operation::new("read the logs of", format!("Pod {}/{}", request.namespace, request.pod));
         let call = |channel| async { PodAccessClient::new(channel).logs(request.clone()).await };
         let stream = self.call(operation.clone(), Retry::Always, call).await?;
-        Ok(Logs { stream: AnswerStream { stream, operation }, missed_lines: 0 })
+        Ok(Logs::new(AnswerStream { stream, operation }))
     }
 
     /// Starts a process in a container. With `start.stdin` its input comes from [`Exec::take_stdin`].

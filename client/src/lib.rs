@@ -20,6 +20,7 @@
 #![forbid(unsafe_code)]
 
 mod access;
+mod alarms;
 mod answers;
 pub mod cache;
 mod calls;
@@ -37,6 +38,7 @@ mod gateway;
 mod http;
 mod identities;
 mod inspections;
+mod kept_logs;
 mod login;
 mod options;
 mod problems;

@@ -24,3 +24,5 @@ pub const INIT_CONTAINER_RESIZE: &str = "InPlacePodVerticalScalingInitContainers
 pub const FILL_VOLUMES: &str = "FillVolumes";
 /// The node's agent keeps, sends and fetches the images that belong to the cluster.
 pub const CLUSTER_IMAGES: &str = "ClusterImages";
+/// The node's agent keeps the logs of pods that are gone, see [`crate::kept_logs`].
+pub const KEPT_LOGS: &str = "KeptLogs";

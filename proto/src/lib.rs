@@ -21,12 +21,14 @@
 //! - [`default_tolerations`] and [`token_volume`] have the parts that the API server adds to a new pod.
 //! - [`node_loss`] decides what happens to the pods of a lost or tainted node.
 //! - [`encryption`] has the stages of the encrypted network, and decides which nodes are relays.
+//! - [`kept_logs`] has the records of pods that are gone.
 //! - [`releases`] has the annotations and the verdict of guarded Deployments.
 //! - [`sleep`] has the annotations and conditions of workloads that sleep.
 //! - [`sleep_ignore`] has the annotations for the traffic that does not keep them awake.
 #![forbid(unsafe_code)]
 
 pub mod accounts;
+pub mod alarms;
 pub mod api_level;
 pub mod apparmor;
 pub mod autoscaler_v1;
@@ -51,6 +53,7 @@ pub mod fill;
 pub mod helpers;
 pub mod images;
 mod json;
+pub mod kept_logs;
 mod kinds;
 pub mod manifest;
 pub mod names;

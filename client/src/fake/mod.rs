@@ -4,12 +4,14 @@
 //! It is meant for tests of connections, so it does almost no validation of objects.
 
 mod access;
+mod alarms;
 mod backups;
 mod cluster_images;
+mod kept_logs;
 mod objects;
 mod problems;
 
-use std::collections::{BTreeMap, HashMap};
+use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::net::SocketAddr;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
@@ -17,16 +19,18 @@ use std::time::Duration;
 use bytes::Bytes;
 use minipod_component_base::window::CONNECTION_WINDOW_BYTES;
 use minipod_proto::Kind;
+use minipod_proto::v1::alarms_server::AlarmsServer;
 use minipod_proto::v1::backup_care_server::BackupCareServer;
 use minipod_proto::v1::claim_data_server::ClaimDataServer;
 use minipod_proto::v1::cluster_images_server::ClusterImagesServer;
 use minipod_proto::v1::image_recovery_server::ImageRecoveryServer;
 use minipod_proto::v1::images_server::ImagesServer;
+use minipod_proto::v1::kept_logs_server::KeptLogsServer;
 use minipod_proto::v1::objects_server::ObjectsServer;
 use minipod_proto::v1::pod_access_server::PodAccessServer;
 use minipod_proto::v1::problems_server::ProblemsServer;
 use minipod_proto::v1::scheduling_server::SchedulingServer;
-use minipod_proto::v1::{ImageLoadStart, LogsRequest, Object, ProblemList, Time, copy_frame, watch_event};
+use minipod_proto::v1::{GonePodList, ImageLoadStart, LogsRequest, Object, ProblemList, Time, copy_frame, watch_event};
 use tokio::net::TcpListener;
 use tokio::runtime::Runtime;
 use tokio::sync::watch;
@@ -80,13 +84,19 @@ struct State {
     lag: Duration,
     page: usize,
     calls: HashMap<&'static str, usize>,
+    /// The paths of all requests, also of those to services that the fake lacks.
+    paths: BTreeSet<String>,
+    /// The only namespace that clients may read.
+    own_namespace: Option<String>,
     logs: HashMap<String, Bytes>,
     missed_lines: u64,
     log_requests: Vec<LogsRequest>,
+    gone_pods: GonePodList,
     images: Vec<(ImageLoadStart, Vec<u8>)>,
     kept_images: cluster_images::KeptImages,
     backups: backups::Repositories,
     problems: Option<ProblemList>,
+    alarm_tests: alarms::AlarmTests,
     copy_out: Vec<copy_frame::Frame>,
     copied_in: Vec<Vec<copy_frame::Frame>>,
 }
@@ -110,15 +120,22 @@ impl Fake {
         let address = listener.local_addr()?;
         let state = State { revision: 1, page: usize::MAX, ..State::default() };
         let shared = Shared { state: Arc::new(Mutex::new(state)), changed: watch::Sender::new(0) };
+        let recorder = shared.clone();
         let router = tonic::transport::Server::builder()
+            .trace_fn(move |request| {
+                recorder.lock().paths.insert(request.uri().path().to_owned());
+                tracing::Span::none()
+            })
             .initial_connection_window_size(CONNECTION_WINDOW_BYTES)
             .add_service(ObjectsServer::new(shared.clone()))
             .add_service(SchedulingServer::new(shared.clone()))
             .add_service(PodAccessServer::new(shared.clone()))
+            .add_service(KeptLogsServer::new(kept_logs::FakeKeptLogs(shared.clone())))
             .add_service(ClaimDataServer::new(shared.clone()))
             .add_service(BackupCareServer::new(backups::FakeCare(shared.clone())))
             .add_service(ClusterImagesServer::new(cluster_images::FakeKeepers(shared.clone())))
             .add_service(ImageRecoveryServer::new(cluster_images::FakeKeepers(shared.clone())))
+            .add_service(AlarmsServer::new(shared.clone()))
             .add_service(ProblemsServer::new(problems::FakeProblems(shared.clone())))
             .add_service(ImagesServer::new(shared.clone()));
         // If the server fails, the test's next call shows it.
@@ -216,6 +233,17 @@ impl Fake {
         self.shared.lock().calls.get(name).copied().unwrap_or(0)
     }
 
+    /// The paths that clients have called, such as `/minipod.v1.Objects/Get`.
+    #[must_use]
+    pub fn called_paths(&self) -> BTreeSet<String> {
+        self.shared.lock().paths.clone()
+    }
+
+    /// Denies each get, list and watch outside of this namespace, as for the login of a team.
+    pub fn allow_only(&self, namespace: &str) {
+        self.shared.lock().own_namespace = Some(namespace.to_owned());
+    }
+
     /// Sets the log of a container, by `namespace/pod/container`.
     pub fn log(&self, key: &str, text: &str) {
         self.shared.lock().logs.insert(key.to_owned(), Bytes::copy_from_slice(text.as_bytes()));
@@ -281,6 +309,13 @@ impl Shared {
 }
 
 impl State {
+    fn check_reading(&self, namespace: &str) -> Result<(), Status> {
+        match &self.own_namespace {
+            Some(own) if own != namespace => Err(Status::permission_denied(format!("you may read only {own}"))),
+            _ => Ok(()),
+        }
+    }
+
     fn put(&mut self, mut object: Object) -> i64 {
         let Some(kind) = object.kind_of() else { return self.revision };
         self.revision += 1;

@@ -127,7 +127,7 @@ impl SessionHandler for Agent {
             Some(Message::MovingAddresses(list)) => self.addresses.take(list),
             Some(Message::WakeDenied(request)) => self.host.sleep.deny(&request),
             Some(Message::ClusterImages(changes)) => self.host.images.take_table(server, &changes),
-            Some(Message::Heartbeat(_)) | None => {}
+            Some(Message::Heartbeat(_) | Message::PodOrigins(_)) | None => {}
         }
     }
 

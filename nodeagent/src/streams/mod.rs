@@ -179,7 +179,7 @@ impl Streams {
             Some(Request::Accept(_)) => self.accept_cluster(),
             Some(Request::GatewayQuestion(question)) => pages::ask_gateway(tunnel, paths.clone(), question).await,
             Some(Request::ImageWork(work)) => image_work::serve(images, tunnel, &work).await,
-            None => {
+            Some(Request::KeptLogs(_)) | None => {
                 Err(Status::unimplemented("this agent does not know the request: is it older than the API server?"))
             }
         }

@@ -1,0 +1,50 @@
+//! The service KeptLogs of the fake API server.
+
+use futures_util::{stream, stream::BoxStream};
+use minipod_component_base::grpc_service;
+use minipod_proto::v1::kept_logs_server::KeptLogs;
+use minipod_proto::v1::{FindGonePodsRequest, GonePodList, GonePodLogsRequest, LogChunk};
+use tonic::{Request, Response, Status};
+
+use super::{Answer, Fake, Shared};
+
+type LogsStream = BoxStream<'static, Result<LogChunk, Status>>;
+
+/// A type of its own, because PodAccess has a call `Logs` too.
+#[derive(Debug)]
+pub(super) struct FakeKeptLogs(pub(super) Shared);
+
+grpc_service! {
+    impl KeptLogs for FakeKeptLogs {
+        type LogsStream;
+        fn find(FindGonePodsRequest) -> GonePodList;
+        fn logs(GonePodLogsRequest) -> LogsStream;
+    }
+}
+
+impl FakeKeptLogs {
+    async fn find(&self, request: Request<FindGonePodsRequest>) -> Answer<GonePodList> {
+        let request = request.into_inner();
+        let mut list = self.0.call("find_gone_pods")?.gone_pods.clone();
+        list.pods.retain(|pod| pod.namespace == request.namespace && request.selects(pod));
+        list.shorten();
+        Ok(Response::new(list))
+    }
+
+    async fn logs(&self, request: Request<GonePodLogsRequest>) -> Answer<LogsStream> {
+        let GonePodLogsRequest { logs, uid, .. } = request.into_inner();
+        let request = logs.unwrap_or_default();
+        let mut state = self.0.call("gone_pod_logs")?;
+        let key = format!("{}/{uid}/{}", request.namespace, request.container);
+        state.log_requests.push(request);
+        let data = state.logs.get(&key).cloned().ok_or_else(|| Status::not_found(format!("no kept log of {key}")))?;
+        Ok(Response::new(Box::pin(stream::iter([Ok(LogChunk { data, missed_lines: 0 })]))))
+    }
+}
+
+impl Fake {
+    /// Sets the gone pods of all namespaces. [`Fake::log`] sets their logs, by `namespace/uid/container`.
+    pub fn gone_pods(&self, list: GonePodList) {
+        self.shared.lock().gone_pods = list;
+    }
+}

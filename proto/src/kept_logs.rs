@@ -1,0 +1,124 @@
+//! The records of pods that are gone, and whose logs a node keeps. Nodes, API servers and clients share these rules.
+
+use std::cmp::Reverse;
+
+use crate::v1::{FindGonePodsRequest, GoneContainer, GonePod, GonePodList, KeptRun};
+
+/// A list has at most this many pods that have failed, and as many others. So healthy pods hide no crash.
+pub const LISTED_PODS: usize = 100;
+/// Largest encoded size of a [`GonePod`]. A full list of such records fits into one gRPC message.
+pub const MAX_RECORD_BYTES: usize = 20_000;
+
+/// An entry of [`GonePod::workloads`].
+pub fn workload(kind: &str, name: &str) -> String {
+    format!("{kind}/{name}")
+}
+
+impl FindGonePodsRequest {
+    /// Whether the pod has the name and the workload that the request asks for. The caller checks the namespace.
+    pub fn selects(&self, pod: &GonePod) -> bool {
+        (self.pod.is_empty() || self.pod == pod.name)
+            && (self.workload.is_empty() || pod.workloads.contains(&self.workload))
+    }
+}
+
+impl GonePodList {
+    /// Sorts the pods, the newest first, and omits the oldest beyond [`LISTED_PODS`].
+    pub fn shorten(&mut self) {
+        self.pods.sort_by_cached_key(|pod| (Reverse(pod.ended_ms()), pod.uid.clone()));
+        let (before, mut counts) = (self.pods.len(), [0; 2]);
+        self.pods.retain(|pod| {
+            let count = &mut counts[usize::from(pod.has_failed)];
+            *count += 1;
+            *count <= LISTED_PODS
+        });
+        self.omitted = self.omitted.saturating_add((before - self.pods.len()) as u64);
+    }
+}
+
+impl GonePod {
+    /// The container with this name. An empty name stands for the default container.
+    pub fn container(&self, name: &str) -> Option<&GoneContainer> {
+        let name = if name.is_empty() { &self.default_container } else { name };
+        self.containers.iter().find(|container| container.name == name)
+    }
+
+    /// The end of the last container, milliseconds since 1970. If the node has not seen an end: the pod's removal.
+    pub fn ended_ms(&self) -> i64 {
+        let ends = self.containers.iter().filter_map(|container| container.last.as_ref()).map(|run| run.finished_at);
+        let last = ends.map(|end| end.or(self.removed_at).unwrap_or_default().unix_ms()).max();
+        last.unwrap_or_else(|| self.removed_at.unwrap_or_default().unix_ms())
+    }
+
+    /// How the pod has ended, in a few words. The text comes from a node, so escape it.
+    pub fn ending(&self) -> String {
+        let failed = |run: &&KeptRun| run.has_failed;
+        let default = self.container("");
+        let mut containers = default.into_iter().chain(&self.containers);
+        let of_failure = containers.find_map(|container| {
+            let last = container.last.as_ref().filter(failed).map(KeptRun::ending);
+            let previous = || container.previous.as_ref().filter(failed).map(KeptRun::ending);
+            let ending = last.or_else(|| previous().map(|ending| format!("{ending} before the last restart")))?;
+            Some(if self.containers.len() > 1 { format!("{}: {ending}", container.name) } else { ending })
+        });
+        let of_run = of_failure.or_else(|| default?.last.as_ref().map(KeptRun::ending)).unwrap_or_default();
+        if self.reason.is_empty() { of_run } else { format!("{}, {of_run}", self.reason) }
+    }
+}
+
+impl GoneContainer {
+    /// The last run, or the one before it.
+    pub fn run(&self, previous: bool) -> Option<&KeptRun> {
+        if previous { self.previous.as_ref() } else { self.last.as_ref() }
+    }
+}
+
+impl KeptRun {
+    /// How the run has ended, such as `exit code 137 (OOMKilled)`.
+    pub fn ending(&self) -> String {
+        match (self.exit_code, self.reason.as_str()) {
+            (None, _) => "exit code unknown".to_owned(),
+            (Some(code), "" | "Completed" | "Error") => format!("exit code {code}"),
+            (Some(code), reason) => format!("exit code {code} ({reason})"),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::v1::Time;
+
+    #[test]
+    fn healthy_pods_push_no_failure_out_of_a_list() {
+        let pod = |second: i64| GonePod {
+            uid: second.to_string(),
+            has_failed: second == 3,
+            removed_at: Some(Time::from_unix(second, 0)),
+            ..GonePod::default()
+        };
+        let mut list = GonePodList { pods: (0..500).map(pod).collect(), omitted: 1, ..GonePodList::default() };
+        list.shorten();
+        assert_eq!(list.pods, (400..500).rev().chain([3]).map(pod).collect::<Vec<_>>());
+        assert_eq!(list.omitted, 400);
+    }
+
+    #[test]
+    fn the_ending_names_the_run_that_has_failed() {
+        let run = |exit_code, reason: &str, has_failed| {
+            Some(KeptRun { exit_code, reason: reason.into(), has_failed, ..KeptRun::default() })
+        };
+        let container = |name: &str, last, previous| GoneContainer { name: name.into(), last, previous };
+        let stopped = container("app", run(Some(143), "Stopped", false), None);
+        let restarted = container("log", run(Some(0), "Completed", false), run(Some(137), "OOMKilled", true));
+        for (containers, reason, expected) in [
+            (vec![stopped.clone()], "", "exit code 143 (Stopped)"),
+            (vec![container("app", run(Some(1), "Error", true), None)], "Evicted", "Evicted, exit code 1"),
+            (vec![container("app", run(None, "", true), None)], "", "exit code unknown"),
+            (vec![stopped, restarted], "", "log: exit code 137 (OOMKilled) before the last restart"),
+        ] {
+            let (reason, default_container) = (reason.to_owned(), "app".to_owned());
+            assert_eq!(GonePod { containers, reason, default_container, ..GonePod::default() }.ending(), expected);
+        }
+    }
+}
