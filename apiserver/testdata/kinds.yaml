@@ -128,3 +128,4 @@ BackupDestination: {object: {spec: {directory: {node: a, path: /a}}}, change: {s
 BackupPlan: &plan {object: {spec: {destination: a, schedule: 0 0 29 2 *}}, change: {spec: {keep: 3}}}
 ClusterBackupPlan: *plan
 ClusterImage: {name: a-ca978112ca, object: {spec: {image: a}}}
+AlarmTarget: {object: {spec: {format: Ntfy, secretName: a}}, change: {spec: {withLogs: true}}}

@@ -92,7 +92,7 @@ const CUSTOM: Row = Row {
 };
 
 kinds! {
-    67 kinds;
+    68 kinds;
     Pod "pods" "po" "v1" Namespaced Typed All;
     Node "nodes" "no" "v1" Cluster Typed;
     Namespace "namespaces" "ns" "v1" Cluster Typed;
@@ -160,6 +160,7 @@ kinds! {
     MutatingAdmissionPolicy "mutatingadmissionpolicies" "" "admissionregistration.k8s.io/v1" Cluster Json;
     MutatingAdmissionPolicyBinding "mutatingadmissionpolicybindings" "" "admissionregistration.k8s.io/v1" Cluster Json;
     ClusterImage "clusterimages" "" "minipod.dev/v1" Cluster Json Status;
+    AlarmTarget "alarmtargets" "" "minipod.dev/v1" Cluster Json Status;
 }
 
 impl Kind {

@@ -5,13 +5,15 @@
 use minipod_apiserver_http::Call;
 use minipod_identity::user::SCHEDULER;
 use minipod_proto::{
-    Kind, Resource, defaults,
+    Kind, Resource,
+    data_kinds::SECRETS_NAMESPACE,
+    defaults,
     selector::FieldSelector,
     v1::{
-        AcceptNodeRequest, AccessLogRequest, AgentMessage, BackupName, BindBatchRequest, BlobLossReport, CopyFrame,
-        CreateJoinTokenRequest, CreateManyRequest, CreateRequest, CreateTokenRequest, DeleteRequest,
-        DescribeVolumeRequest, DiscardCopiesRequest, EvictRequest, ExecFrame, ExpansionReport, ExplainRequest,
-        ExplainRouteRequest, FitRequest, GetRequest, ListRequest, LogsRequest, MeasureClaimsRequest,
+        AcceptNodeRequest, AccessLogRequest, AgentMessage, AlarmTestRequest, BackupName, BindBatchRequest,
+        BlobLossReport, CopyFrame, CreateJoinTokenRequest, CreateManyRequest, CreateRequest, CreateTokenRequest,
+        DeleteRequest, DescribeVolumeRequest, DiscardCopiesRequest, EvictRequest, ExecFrame, ExpansionReport,
+        ExplainRequest, ExplainRouteRequest, FitRequest, GetRequest, ListRequest, LogsRequest, MeasureClaimsRequest,
         NamedImagesRequest, NodeVolumesReport, Object, PatchRequest, PodTokenRequest, PodUseRequest, PortFrame,
         PreemptRequest, ReadBlobRequest, RegisterRequest, ReportUnschedulableRequest, ResizeRequest, ReviewPageRequest,
         TimelineRequest, UpdateRequest, UsageRequest, VerifyBackupsRequest, WakeWorkloadRequest, WatchRequest,
@@ -243,6 +245,14 @@ pub fn needs(path: &str) -> Option<Needs> {
             "Versions/Get" => Login,
             // The service checks the right for each problem, and refuses a caller who may see none.
             "Problems/List" => Login,
+            // A target that is not stored can have any URL, as a new one with its Secret can.
+            "Alarms/Test" => Rights(|bytes| {
+                let AlarmTestRequest { name, target, .. } = AlarmTestRequest::decode(bytes)?;
+                let test = of_kind("create", Kind::AlarmTarget.name(), "test", String::new(), name);
+                let secret = of_kind("create", Kind::Secret.name(), "", SECRETS_NAMESPACE.into(), String::new());
+                let creation = target.map(|_| [own("create", Kind::AlarmTarget.plural()), secret]);
+                Ok([test].into_iter().chain(creation.into_iter().flatten()).collect())
+            }),
 
             "ClaimData/Measure" => Rights(|bytes| {
                 let MeasureClaimsRequest { namespace, claim } = MeasureClaimsRequest::decode(bytes)?;

@@ -7,6 +7,7 @@
 //! all kinds. The rules work on an [`ObjectDraft`].
 #![forbid(unsafe_code)]
 
+mod alarm_target;
 mod api_service;
 mod certificate_signing_request;
 mod claim_data;
@@ -158,6 +159,7 @@ fn strategy_of(kind: Kind) -> &'static dyn AnyStrategy {
         Kind::BackupDestination => &claim_data::backup_destination::BackupDestinationStrategy,
         Kind::BackupPlan | Kind::ClusterBackupPlan => &claim_data::backup_plan::BackupPlanStrategy,
         Kind::ClusterImage => &cluster_image::ClusterImageStrategy,
+        Kind::AlarmTarget => &alarm_target::AlarmTargetStrategy,
         Kind::Custom => &custom_resource::CustomResourceStrategy,
     }
 }

@@ -263,7 +263,8 @@ fn comparable(object: &Object) -> Json {
         | Kind::VolumeMove
         | Kind::VolumeRestore
         | Kind::BackupPlan
-        | Kind::ClusterBackupPlan,
+        | Kind::ClusterBackupPlan
+        | Kind::AlarmTarget,
     ) = object.kind_of()
     {
         json["status"].take();

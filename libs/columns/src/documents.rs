@@ -280,6 +280,16 @@ fn columns(kind: Kind) -> (&'static [Column], &'static [Column]) {
         | Kind::BackupDestination
         | Kind::BackupPlan
         | Kind::ClusterBackupPlan => data_columns(kind),
+        Kind::AlarmTarget => (
+            &[
+                ("FORMAT", Text(".spec.format")),
+                ("NAMESPACES", Any(".spec.namespaces[*]")),
+                ("DELIVERED", Since(".status.deliveredAt")),
+                ("FAILING", Since(".status.failingSince")),
+                AGE,
+            ],
+            &[("SECRET", Text(".spec.secretName")), ("FAILURE", Any(".status.failure"))],
+        ),
         Kind::ClusterImage => (
             &[
                 ("IMAGE", Text(".spec.image")),

@@ -18,7 +18,7 @@ use serde::de::{DeserializeOwned, IgnoredAny};
 use crate::{ObjectDraft, WriteContext, storage::name};
 
 /// The problems that `find` finds in a new or changed spec.
-fn spec_problems<Spec: DeserializeOwned + Default>(
+pub(crate) fn spec_problems<Spec: DeserializeOwned + Default>(
     old: Option<&ObjectDraft>,
     new: &ObjectDraft,
     find: impl FnOnce(&Spec) -> Vec<Problem>,

@@ -1,0 +1,26 @@
+//! The call that tests a target for alarms.
+
+use std::time::Duration;
+
+use minipod_proto::v1::alarms_client::AlarmsClient;
+use minipod_proto::v1::{AlarmTestRequest, AlarmTestResult};
+
+use crate::client::Client;
+use crate::error::{ClientError, Operation};
+use crate::servers::Retry;
+
+/// Longer than the API server waits for a receiver.
+const TEST_TIMEOUT: Duration = Duration::from_secs(30);
+
+impl Client {
+    /// Makes the API server send a test message. A receiver that refuses the message is no error: the result says so.
+    ///
+    /// # Errors
+    /// `NotFound` for an unknown target, `Unsupported` from an API server of an earlier release, and the errors that
+    /// every call has.
+    pub async fn test_alarm_target(&self, request: &AlarmTestRequest) -> Result<AlarmTestResult, ClientError> {
+        let call = |channel| async move { AlarmsClient::new(channel).test(request.clone()).await };
+        let operation = Operation::new("test", format!("AlarmTarget {}", request.name));
+        self.call_for(TEST_TIMEOUT, operation, Retry::NeverSent, call).await.map_err(ClientError::or_unknown_call)
+    }
+}

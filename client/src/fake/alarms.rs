@@ -1,0 +1,42 @@
+//! The fake's service `Alarms`. It answers as an older server until a test sets a result.
+
+use minipod_component_base::grpc_service;
+use minipod_proto::v1::alarms_server::Alarms;
+use minipod_proto::v1::{AlarmTestRequest, AlarmTestResult};
+use tonic::{Request, Response, Status};
+
+use super::{Answer, Fake, Shared};
+
+#[derive(Debug, Default)]
+pub(super) struct AlarmTests {
+    result: Option<AlarmTestResult>,
+    requests: Vec<AlarmTestRequest>,
+}
+
+impl Fake {
+    /// Sets the result of all further tests of alarm targets.
+    pub fn answer_alarm_tests(&self, result: AlarmTestResult) {
+        self.shared.lock().alarm_tests.result = Some(result);
+    }
+
+    /// The tests of alarm targets that clients have asked for.
+    #[must_use]
+    pub fn alarm_tests(&self) -> Vec<AlarmTestRequest> {
+        self.shared.lock().alarm_tests.requests.clone()
+    }
+}
+
+grpc_service! {
+    impl Alarms for Shared {
+        fn test(AlarmTestRequest) -> AlarmTestResult;
+    }
+}
+
+impl Shared {
+    async fn test(&self, request: Request<AlarmTestRequest>) -> Answer<AlarmTestResult> {
+        let unknown = || Status::permission_denied("user \"dev\" cannot call /minipod.v1.Alarms/Test");
+        let mut state = self.call("test_alarm_target")?;
+        state.alarm_tests.requests.push(request.into_inner());
+        state.alarm_tests.result.clone().map(Response::new).ok_or_else(unknown)
+    }
+}

@@ -1,0 +1,100 @@
+//! The kind AlarmTarget as Rust types. `libs/kube-schema/own/alarms.proto` describes each field.
+#![allow(missing_docs, reason = "alarms.proto describes the fields")]
+
+use std::ops::{Not, RangeInclusive};
+
+use serde::{Deserialize, Serialize};
+
+use crate::{data_kinds::Typed, v1::Time};
+
+/// The keys in a target's Secret: the URL, an optional bearer token, and optional certificates of private CAs.
+pub const URL_KEY: &str = "url";
+pub const TOKEN_KEY: &str = "token";
+pub const CA_KEY: &str = "ca.crt";
+/// The allowed values of `groupSeconds` and `heartbeatSeconds`, and their defaults.
+pub const GROUP_SECONDS: RangeInclusive<u32> = 1..=60;
+pub const HEARTBEAT_SECONDS: RangeInclusive<u32> = 1..=86_400;
+pub const DEFAULT_GROUP_SECONDS: u32 = 10;
+pub const DEFAULT_HEARTBEAT_SECONDS: u32 = 60;
+
+pub type AlarmTarget = Typed<AlarmTargetSpec, AlarmTargetStatus>;
+
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub enum AlarmFormat {
+    #[default]
+    Alertmanager,
+    Slack,
+    Ntfy,
+    Heartbeat,
+}
+
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub enum MinSeverity {
+    #[default]
+    Warning,
+    Critical,
+}
+
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+pub struct AlarmTargetSpec {
+    pub format: AlarmFormat,
+    pub secret_name: String,
+    pub cluster_name: String,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub namespaces: Vec<String>,
+    pub min_severity: MinSeverity,
+    #[serde(skip_serializing_if = "Not::not")]
+    pub with_logs: bool,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub group_seconds: Option<u32>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub heartbeat_seconds: Option<u32>,
+}
+
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+pub struct AlarmTargetStatus {
+    #[serde(skip_serializing_if = "String::is_empty")]
+    pub sender: String,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub delivered_at: Option<Time>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub failing_since: Option<Time>,
+    #[serde(skip_serializing_if = "String::is_empty")]
+    pub failure: String,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub alarms: Vec<Alarm>,
+}
+
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+pub struct Alarm {
+    #[serde(skip_serializing_if = "String::is_empty")]
+    pub id: String,
+    pub kind: String,
+    pub severity: String,
+    #[serde(skip_serializing_if = "String::is_empty")]
+    pub namespace: String,
+    pub object: String,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub since: Option<Time>,
+    pub cause: String,
+    pub command: String,
+    #[serde(skip_serializing_if = "Not::not")]
+    pub announced: bool,
+    #[serde(skip_serializing_if = "Not::not")]
+    pub flapping: bool,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub ended_at: Option<Time>,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub further: Vec<String>,
+}
+
+impl Alarm {
+    /// Whether the receiver has yet to hear of the beginning or of the end.
+    pub fn is_news(&self) -> bool {
+        !self.announced || self.ended_at.is_some()
+    }
+}
