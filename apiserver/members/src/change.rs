@@ -55,7 +55,7 @@ fn voters(members: &[StoreMember]) -> Result<Vec<&StoreMember>, String> {
     let Some(silent) = silent_if_too_few(&voters, needed) else { return Ok(voters) };
     Err(format!(
         "the store cannot change now: {needed} of its {} members must answer, and {}; start what is missing, or restore a snapshot if its data \
-         is lost (docs/guides/store.md, \"Restoring\")",
+         is lost (docs/guides/restore.md#restore-the-store)",
         voters.len(),
         describe_silent(&silent)
     ))
@@ -127,7 +127,7 @@ pub fn addition(members: &[StoreMember], wanted: &str, listed: Option<&PeerMembe
                 let known: Vec<&str> = listed.keys().map(String::as_str).collect();
                 format!(
                     "{wanted:?} is not in --peers of the API servers, which has {}: only these can be members; for others, save a snapshot and \
-                     restore it with another --peers (docs/guides/store.md, \"Restoring\")",
+                     restore it with another --peers (docs/guides/restore.md#restore-the-store)",
                     known.join(", ")
                 )
             })?

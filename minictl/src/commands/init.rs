@@ -42,8 +42,9 @@ pub struct InitArgs {
     /// Leave the packets between the nodes of a new cluster plain. `minictl network encrypt` changes that later.
     #[arg(long, conflicts_with = "restore")]
     no_encryption: bool,
-    /// Begin with this file of `store snapshot` or `backup fetch`. A store that this machine has is set aside. Stop all
-    /// other API servers of the cluster first. If the data of claims is lost too, use `backup recover`.
+    /// Begin with this snapshot of the store, a file of `store snapshot` or `backup fetch`. A snapshot has the
+    /// cluster's objects, but no data of claims. If that data is lost too, you need a backup and `backup recover`.
+    /// Stop all other API servers of the cluster first. A store that this machine has is set aside.
     #[arg(long, value_name = "FILE")]
     restore: Option<PathBuf>,
 }
@@ -154,7 +155,7 @@ pub async fn join_own_node(client: &Client, machine: &MachineArgs) -> Result<Str
     Ok(name)
 }
 
-/// Stops the API server, and gives it the store of a backup.
+/// Stops the API server, and gives it the store of a snapshot.
 pub fn restore(snapshot: &Path, server_options: &mut OptionsFile) -> Result<(), CliError> {
     if !server_options.has_embedded_store() || server_options.get("MINIPOD_PEERS").is_some() {
         return Err(CliError::usage(

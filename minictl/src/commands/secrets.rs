@@ -32,6 +32,6 @@ pub async fn run(connection: &Connection, command: &SecretsCommand) -> Result<()
     for warning in &done.warnings {
         print_warning!("{warning}");
     }
-    print_stderr!("earlier backups lack the new key; make a new one: minictl store snapshot FILE");
+    print_stderr!("earlier snapshots and backups lack the new key; make a new one: minictl store snapshot FILE");
     Ok(())
 }

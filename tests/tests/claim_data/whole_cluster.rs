@@ -41,10 +41,10 @@ async fn a_whole_cluster_comes_back_on_other_machines() {
     old.local.stop().expect("taken down");
     let admin = User::admin(&new);
     let shop = admin.in_namespace("shop");
-    let snapshot = destination.beside("backup.db");
+    let snapshot = destination.beside("snapshot.db");
     let store = new.local.names().data().join("restored");
     let own_words = [
-        ("backup.db", snapshot.display().to_string()),
+        ("snapshot.db", snapshot.display().to_string()),
         ("password.txt", password_file.display().to_string()),
         ("/mnt/backups", destination.path().display().to_string()),
         ("OLD-NODE", "old".to_owned()),

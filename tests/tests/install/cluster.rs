@@ -92,8 +92,10 @@ fn look_around(page: &Page, one: &Machine) {
     assert!(page.run(one, "journalctl -u minipod-apiserver").contains("session"));
     one.run(&page.take("describe node").replace("NAME", "two"));
     one.run(&page.take("minictl why POD").replace("POD", "web"));
-    page.run(one, "secrets rotate-key");
-    let said = one.try_run(&page.take("gateway check")).expect_err("the cluster has no sites");
+    let (rotate, check) = ("minictl secrets rotate-key", "minictl gateway check");
+    assert!(page::UPGRADE.contains(rotate) && page::UPGRADE.contains(check));
+    one.run(rotate);
+    let said = one.try_run(check).expect_err("the cluster has no sites");
     assert!(said.contains("found no Ingress"), "{said}");
 }
 
@@ -107,7 +109,7 @@ fn upgrade(page: &Page, one: &Machine, two: &Machine) {
     assert!(before.iter().all(|(containers, _)| containers.contains("/minipod/")), "{before:?}");
 
     page.run(one, "store snapshot");
-    one.run("test -s backup.db -a -s backup.db.keys");
+    one.run("test -s snapshot.db -a -s snapshot.db.keys");
     for (machine, (_, old_agent)) in [one, two].into_iter().zip(&before) {
         assert!(page.run(machine, "new-release").contains("minipod is upgraded"));
         assert_eq!(machine.run("dpkg-query --show --showformat='${Version}' minipod"), crate::NEXT_VERSION);

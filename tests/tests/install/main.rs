@@ -1,5 +1,5 @@
-//! Runs the commands of docs/guides/install.md as they stand on the page, on clean Debian machines with a real systemd. So it
-//! also tests `cargo xtask dist`, the scripts in deploy/package and the units in deploy/systemd.
+//! Runs the commands of docs/guides/install.md and of the other pages in `page.rs`, on clean Debian machines with a
+//! real systemd. So it also tests `cargo xtask dist`, the scripts in deploy/package and the units in deploy/systemd.
 
 mod alone;
 mod anywhere;

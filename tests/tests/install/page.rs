@@ -1,11 +1,19 @@
-//! Finds the commands of docs/guides/install.md, runs them on machines, and knows which ones have not run.
+//! Finds the commands of the pages on installation, runs them on machines, and knows which ones have not run.
 
 use std::collections::BTreeSet;
 use std::sync::Mutex;
 
 use crate::machine::Machine;
 
-const TEXT: &str = include_str!("../../../docs/guides/install.md");
+/// The pages whose commands must all run. Their code blocks have no language.
+const PAGES: [&str; 4] = [
+    include_str!("../../../docs/guides/install.md"),
+    include_str!("../../../docs/guides/api-servers.md"),
+    include_str!("../../../docs/guides/remove-a-machine.md"),
+    include_str!("../../../docs/reference/installation.md"),
+];
+/// Only this page's steps must run. Its later sections need a cluster of an earlier release.
+pub const UPGRADE: &str = include_str!("../../../docs/guides/upgrade.md");
 
 /// Code within a sentence is a command if it begins with one of these programs.
 const PROGRAMS: [&str; 8] = [
@@ -19,9 +27,14 @@ const PROGRAMS: [&str; 8] = [
     "cargo ",
 ];
 
-/// The page's code blocks.
+fn texts() -> impl Iterator<Item = &'static str> {
+    let (steps, _) = UPGRADE.split_once("\n## From version").expect("a section on an earlier release");
+    PAGES.into_iter().chain([steps])
+}
+
+/// The pages' code blocks.
 fn blocks() -> impl Iterator<Item = &'static str> {
-    TEXT.split("```\n").skip(1).step_by(2)
+    texts().flat_map(|text| text.split("```\n").skip(1).step_by(2))
 }
 
 /// The code block that contains `part`.
@@ -37,7 +50,8 @@ fn commands_of(block: &str) -> Vec<String> {
 }
 
 fn commands() -> BTreeSet<String> {
-    let code = TEXT.split("```\n").step_by(2).flat_map(|prose| prose.split('`').skip(1).step_by(2));
+    let prose = texts().flat_map(|text| text.split("```\n").step_by(2));
+    let code = prose.flat_map(|prose| prose.split('`').skip(1).step_by(2));
     let in_sentences = code.filter(|code| PROGRAMS.iter().any(|program| code.starts_with(program)));
     blocks().flat_map(commands_of).chain(in_sentences.map(str::to_owned)).collect()
 }

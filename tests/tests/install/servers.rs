@@ -1,5 +1,5 @@
 //! Three API servers, two of them from the archive: they join a running cluster, outlive a failure, are replaced,
-//! change their addresses, leave, and come back from a backup.
+//! change their addresses, leave, and come back from a snapshot.
 
 use std::fs;
 
@@ -110,14 +110,14 @@ fn leave(page: &Page, a: &Machine, b: &Machine, c: &Machine) {
     a.until("minictl store member list | grep -c ' yes ' | grep -x 2");
 }
 
-/// Restores a backup of `a` on `b`, whose options name no range. Then `b` is the only API server, and moves.
+/// Restores a snapshot of `a` on `b`, whose options name no range. Then `b` is the only API server, and moves.
 fn restore_and_move(page: &Page, a: &Machine, b: &Machine) {
-    a.until("minictl store snapshot backup.db");
+    a.until("minictl store snapshot snapshot.db");
     a.run("systemctl stop minipod-apiserver");
-    for file in ["/root/backup.db", "/root/backup.db.keys"] {
-        fs::copy(a.path(file), b.path(file)).expect("a backup");
+    for file in ["/root/snapshot.db", "/root/snapshot.db.keys"] {
+        fs::copy(a.path(file), b.path(file)).expect("a snapshot");
     }
-    let restore = "minictl init --restore backup.db";
+    let restore = "minictl init --restore snapshot.db";
     assert!(include_str!("../../../docs/guides/restore.md").contains(restore));
     assert!(b.run(restore).contains("node b is ready"));
     assert_eq!(b.run("minictl get node b -o jsonpath={.spec.podCIDR}").trim(), "10.99.1.0/24");

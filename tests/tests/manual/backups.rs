@@ -1,10 +1,11 @@
-//! Runs the commands of docs/guides/backups.md and docs/guides/restore.md, and the example that the first page names. The blocks of
-//! the form `console` need a lost machine, and tests/tests/claim_data and tests/tests/install have them.
+//! Runs the commands of the pages on moves, backups and restores, and the example that the second page names. The
+//! blocks of the form `console` need a lost machine, and tests/tests/claim_data and tests/tests/install have them.
 
 use minipod_tests::cluster::Cluster;
 
 use super::shell::Shell;
 
+const MOVE_PAGE: &str = include_str!("../../../docs/guides/move-data.md");
 const PAGE: &str = include_str!("../../../docs/guides/backups.md");
 const RESTORE_PAGE: &str = include_str!("../../../docs/guides/restore.md");
 
@@ -33,8 +34,9 @@ async fn the_commands_of_the_page_work() {
     let shell = Shell::new(&cluster);
     shell.output_of("mkdir backups");
     shell.output_of("minictl patch serviceaccount default -p '{automountServiceAccountToken: false}'");
-    assert!(commands(PAGE).len() > 10 && commands(RESTORE_PAGE).len() > 6, "the pages' commands are not found");
-    for command in commands(PAGE) {
+    let preparation = [MOVE_PAGE, PAGE].map(commands).concat();
+    assert!(preparation.len() > 10 && commands(RESTORE_PAGE).len() > 6, "the pages' commands are not found");
+    for command in preparation {
         shell.output_of(&command.replace("/mnt/backups", "$PWD/backups"));
     }
     shell.output_of("minictl exec db-0 -- sh -c 'echo coffee >/data/goods; touch /data/later'");

@@ -44,7 +44,7 @@ pub async fn save(args: &ConnectionArgs, snapshot: &Path, is_wanted: bool) -> Re
         return Ok(());
     }
     if !is_wanted {
-        print_stderr!("a backup also needs the cluster's keys: {FILES}");
+        print_stderr!("a restore also needs the cluster's keys: {FILES}");
         return Ok(());
     }
     match export(args, snapshot).await {
@@ -52,12 +52,12 @@ pub async fn save(args: &ConnectionArgs, snapshot: &Path, is_wanted: bool) -> Re
             let file = keys_file(snapshot);
             write_private(&file, keys.as_bytes())?;
             print_stderr!(
-                "a backup also needs the cluster's keys: they are in {}; whoever reads this file is an administrator",
+                "a restore also needs the cluster's keys: they are in {}; a reader of this file is an administrator",
                 file.display()
             );
         }
         Err(error) => {
-            print_warning!("a backup also needs the cluster's keys, and they are not saved: {error}; copy {FILES}");
+            print_warning!("a restore also needs the cluster's keys, and they are not saved: {error}; copy {FILES}");
         }
     }
     Ok(())

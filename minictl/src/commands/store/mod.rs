@@ -39,7 +39,8 @@ pub enum StoreCommand {
     /// Save everything that the store of the API server holds into a file, and check the file.
     ///
     /// The file has etcd's own format: `minictl store restore` and `etcdutl snapshot restore` (`etcdctl` of etcd 3.4)
-    /// can read it. A backup also needs the cluster's keys, which the command saves in FILE.keys.
+    /// can read it. A restore also needs the cluster's keys, which the command saves in FILE.keys. A snapshot has no
+    /// data of claims; `minictl backup create` saves that.
     Snapshot(SnapshotArgs),
     /// Check every record and snapshot of a data directory, or a saved snapshot, restore it in memory and print its
     /// hash. Changes nothing.
