@@ -375,6 +375,14 @@ impl BackupPlan {
         serde_json::from_str(self.metadata.annotations.get(AUTHOR)?).ok()
     }
 
+    /// Whether the plan's author expects this claim in its backups.
+    pub fn covers(&self, claim: &ObjectMeta) -> bool {
+        ["", claim.namespace.as_str()].contains(&self.metadata.namespace.as_str())
+            && (self.spec.claims.is_empty() || self.spec.claims.contains(&claim.name))
+            && !self.spec.excludes(&claim.namespace, &claim.name)
+            && claim.controller().is_none_or(|owner| owner.kind != Kind::Pod.name())
+    }
+
     /// Why the plan cannot use its destination. `all` has the destinations of the cluster.
     pub fn destination_obstacle(&self, all: &[BackupDestination]) -> Option<String> {
         let name = &self.spec.destination;
