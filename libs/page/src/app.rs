@@ -1,0 +1,184 @@
+//! The view of an app.
+
+use maud::{Markup, html};
+
+use crate::text::{self, cut, natural_order, word};
+use crate::widgets::{self, MAX_ITEMS, address, bar, facts, more, node_link, part, section, state_of, tally};
+use crate::{
+    AppAddress, AppClaim, AppView, GonePod, PageFrame, PageRoute, PodTile, TitledFact, ViewPart, frame, problems,
+};
+
+/// The view of an app.
+pub fn app_view(frame: &PageFrame, view: &AppView) -> String {
+    let (app, target) = (&view.name, view.name.in_command());
+    let namespace = word(&app.namespace);
+    let history = match app.kind.as_str() {
+        "deployment" | "statefulset" | "daemonset" => format!("minictl rollout history {target}"),
+        _ => format!("minictl describe {target}"),
+    };
+    let entrances = format!("minictl get ingresses,services -n {namespace}");
+    let sidecars = format!("minictl get sidecars -n {namespace}");
+    let pods = part(&view.pods, "the pods", |pods| pod_table(pods));
+    let content = html! {
+        div.head id="head" {
+            div {
+                h1 { (app.name) " " small { (app.kind) } }
+                p.census { (state_of(&view.state)) }
+            }
+            (widgets::command(&format!("minictl describe {target}")))
+        }
+        (problems::of_object(&view.problems, &app.namespace))
+        div.columns id="columns" {
+            div {
+                (widgets::why(&view.why, &target))
+                (optional("urls", "Addresses", &entrances, &view.addresses, addresses))
+                (section("pods", "Pods", &format!("minictl get pods -o wide -n {namespace}"), pods))
+                (optional("gone", "Deleted pods", &format!("minictl logs {target} --gone"), &view.gone_pods, |pods| {
+                    gone_table(pods, &app.namespace)
+                }))
+            }
+            div {
+                (optional("release", "Release", &history, &view.release, facts_card))
+                (optional("helpers", "Helpers", &sidecars, &view.helpers, facts_card))
+                (optional("sleep", "Sleep", &format!("minictl why {target}"), &view.sleep, sentences))
+                (optional("claims", "Data", &format!("minictl volume list -n {namespace}"), &view.claims, claims))
+            }
+        }
+    };
+    frame::framed(frame, &app.name, &[(PageRoute::Namespace(app.namespace.clone()), &app.namespace)], content)
+}
+
+/// A part that is left out if its list is empty.
+fn optional<T>(
+    id: &str,
+    title: &str,
+    same_command: &str,
+    items: &ViewPart<Vec<T>>,
+    content: impl FnOnce(&[T]) -> Markup,
+) -> Markup {
+    if items.shown().is_some_and(Vec::is_empty) {
+        return html! {};
+    }
+    let subject = format!("the {}", title.to_lowercase());
+    section(id, title, same_command, part(items, &subject, |items| content(items)))
+}
+
+fn facts_card(lines: &[TitledFact]) -> Markup {
+    html! { div.card.padded { (facts(lines)) } }
+}
+
+fn sentences(lines: &[String]) -> Markup {
+    html! {
+        div.card.answer {
+            @for line in lines.iter().take(MAX_ITEMS) { p { (cut(line)) } }
+            (more(lines.len(), MAX_ITEMS, "line"))
+        }
+    }
+}
+
+fn addresses(addresses: &[AppAddress]) -> Markup {
+    html! {
+        div.card {
+            ul.items {
+                @for entrance in addresses.iter().take(MAX_ITEMS) {
+                    li {
+                        p.title { (address(&entrance.url)) " " small { (entrance.source) } }
+                        @if !entrance.certificate.text.is_empty() {
+                            p.certificate { span.quiet { "Certificate" } " " (state_of(&entrance.certificate)) }
+                        }
+                    }
+                }
+            }
+            (more(addresses.len(), MAX_ITEMS, "line"))
+        }
+    }
+}
+
+fn claims(claims: &[AppClaim]) -> Markup {
+    html! {
+        div.card {
+            ul.items {
+                @for claim in claims.iter().take(MAX_ITEMS) {
+                    li data-key=(claim.name) {
+                        div.title { h3 { (claim.name) } (state_of(&claim.state)) }
+                        @if claim.size_bytes > 0 {
+                            div.gauge {
+                                p {
+                                    span.quiet { @if claim.used_bytes.is_some() { "Used" } @else { "Size" } } " "
+                                    span {
+                                        @if let Some(used) = claim.used_bytes { strong { (text::memory(used)) } " of " }
+                                        (text::memory(claim.size_bytes))
+                                    }
+                                }
+                                @if claim.used_bytes.is_some() { (bar(claim.used_bytes, None, claim.size_bytes)) }
+                            }
+                        }
+                        (facts(&claim.facts))
+                    }
+                }
+            }
+            (more(claims.len(), MAX_ITEMS, "claim"))
+        }
+    }
+}
+
+fn pod_table(pods: &[PodTile]) -> Markup {
+    let mut pods: Vec<&PodTile> = pods.iter().collect();
+    pods.sort_by_key(|pod| (pod.state.health.urgency(), natural_order(&pod.name)));
+    let (shown, rest) = pods.split_at(pods.len().min(MAX_ITEMS));
+    html! {
+        @if shown.is_empty() {
+            p.absent { "The app has no pods now." }
+        } @else {
+            div.card {
+                table.rows {
+                    thead { tr {
+                        th { "Pod" } th { "State" } th { "Node" } th.figure { "Restarts" } th.figure { "Age" }
+                    } }
+                    tbody {
+                        @for pod in shown {
+                            tr data-key=(pod.name) {
+                                th scope="row" { (pod_link(&pod.namespace, &pod.name)) }
+                                td.lead { (state_of(&pod.state)) }
+                                td data-label="Node" { (node_link(&pod.node)) }
+                                td.figure data-label="Restarts" { (pod.restarts) }
+                                td.figure data-label="Age" { (pod.age) }
+                            }
+                        }
+                    }
+                }
+                @if !rest.is_empty() {
+                    p.more {
+                        "and " (text::counted(rest.len(), "more pod")) " "
+                        (tally(rest.iter().map(|pod| pod.state.health)))
+                    }
+                }
+            }
+        }
+    }
+}
+
+fn gone_table(pods: &[GonePod], namespace: &str) -> Markup {
+    html! {
+        div.card {
+            table.rows {
+                thead { tr { th { "Log of pod" } th { "End" } th { "Node" } th.figure { "Deleted" } } }
+                tbody {
+                    @for pod in pods.iter().take(MAX_ITEMS) {
+                        tr {
+                            th scope="row" { (pod_link(namespace, &pod.name)) }
+                            td.lead { (state_of(&pod.state)) }
+                            td data-label="Node" { (node_link(&pod.node)) }
+                            td.figure data-label="Deleted" { @if !pod.age.is_empty() { (pod.age) " ago" } }
+                        }
+                    }
+                }
+            }
+            (more(pods.len(), MAX_ITEMS, "pod"))
+        }
+    }
+}
+
+fn pod_link(namespace: &str, name: &str) -> Markup {
+    html! { a href=(PageRoute::pod(namespace, name).href()) { (name) } }
+}

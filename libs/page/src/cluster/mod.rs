@@ -1,0 +1,189 @@
+//! The view of the cluster, of a namespace or of a node: problems, the picture, and the apps.
+
+mod apps;
+mod picture;
+mod tiles;
+
+use std::collections::BTreeSet;
+
+use maud::{Markup, html};
+
+use crate::text::{self, counted, cut, word};
+use crate::widgets::{MAX_ITEMS, command, more, part, section, state, tally};
+use crate::{
+    AppName, AppRow, ClusterView, Health, PageFrame, PageRoute, PodTile, ProblemReport, ProblemRow, ViewPart, frame,
+    problems,
+};
+
+/// With more namespaces, the filter is a menu.
+const NAMESPACES_IN_A_ROW: usize = 6;
+const MAX_NAMESPACES: usize = 300;
+
+/// The objects of a [`ClusterView`] that a route asks for.
+struct ClusterShare<'a> {
+    view: &'a ClusterView,
+    namespace: Option<&'a str>,
+    node: Option<&'a str>,
+    pods: Vec<&'a PodTile>,
+    apps: Vec<&'a AppRow>,
+}
+
+impl<'a> ClusterShare<'a> {
+    fn new(view: &'a ClusterView, route: &'a PageRoute) -> ClusterShare<'a> {
+        let (namespace, node) = match route {
+            PageRoute::Namespace(namespace) => (Some(namespace.as_str()), None),
+            PageRoute::Node(node) => (None, Some(node.as_str())),
+            _ => (None, None),
+        };
+        let mut pods: Vec<&PodTile> = view.pods.shown().into_iter().flatten().collect();
+        pods.retain(|pod| namespace.is_none_or(|wanted| pod.namespace == wanted));
+        pods.retain(|pod| node.is_none_or(|wanted| pod.node == wanted));
+        let mut apps: Vec<&AppRow> = view.apps.shown().into_iter().flatten().collect();
+        apps.retain(|app| namespace.is_none_or(|wanted| app.name.namespace == wanted));
+        if node.is_some() {
+            let on_node: BTreeSet<&AppName> = pods.iter().filter_map(|pod| pod.app.as_ref()).collect();
+            apps.retain(|app| on_node.contains(&app.name));
+        }
+        ClusterShare { view, namespace, node, pods, apps }
+    }
+
+    fn is_filtered(&self) -> bool {
+        self.namespace.is_some() || self.node.is_some()
+    }
+
+    /// The flag with which a command lists this share. A command takes only one of a team's namespaces.
+    fn namespace_flag(&self) -> String {
+        let namespace = self.namespace.or(self.view.only_namespaces.first().map(String::as_str));
+        namespace.map_or_else(|| "-A".to_owned(), |namespace| format!("-n {}", word(namespace)))
+    }
+
+    /// A problem without a namespace concerns every share, unless it belongs to another node.
+    fn problems(&self, report: &'a ProblemReport) -> Vec<&'a ProblemRow> {
+        let mut routes = BTreeSet::new();
+        if let Some(node) = self.node {
+            routes.insert(PageRoute::Node(node.to_owned()));
+            routes.extend(self.pods.iter().map(|pod| PageRoute::pod(&pod.namespace, &pod.name)));
+            routes.extend(self.apps.iter().map(|app| PageRoute::App(app.name.clone())));
+        }
+        let mut rows: Vec<&ProblemRow> = report.rows.iter().collect();
+        rows.retain(|row| row.namespace.is_empty() || self.namespace.is_none_or(|wanted| row.namespace == wanted));
+        rows.retain(|row| self.node.is_none() || row.route.as_ref().is_none_or(|route| routes.contains(route)));
+        rows
+    }
+}
+
+/// The view of the cluster. The routes of a namespace and of a node show their share of it.
+pub fn cluster_view(frame: &PageFrame, view: &ClusterView, route: &PageRoute) -> String {
+    let share = ClusterShare::new(view, route);
+    let (kind, title) = match (share.namespace, share.node) {
+        (Some(namespace), _) => ("namespace", namespace),
+        (_, Some(node)) => ("node", node),
+        _ if view.only_namespaces.is_empty() => ("", "Cluster"),
+        _ => ("", "Your namespaces"),
+    };
+    let is_known = view.pods.shown().is_some() && view.apps.shown().is_some();
+    let is_empty = is_known && share.node.is_none() && share.pods.is_empty() && share.apps.is_empty();
+    let problems_command = share.namespace.map(|namespace| format!(" -n {}", word(namespace))).unwrap_or_default();
+    let problems = part(&view.problems, "the problems", |report| verdict(frame, &share, report));
+    let content = html! {
+        div.head id="head" {
+            div {
+                h1 { (title) @if !kind.is_empty() { " " small { (kind) } } }
+                @if !share.pods.is_empty() {
+                    p.census {
+                        strong { (counted(share.pods.len(), "pod")) } " "
+                        (tally(share.pods.iter().map(|pod| pod.state.health)))
+                    }
+                }
+            }
+            @if share.node.is_none() { (namespace_filter(&share)) }
+        }
+        (section("problems", "Problems", &format!("minictl problems{problems_command}"), problems))
+        @if is_empty { (first_steps(&share)) }
+        (picture::nodes(&share))
+        @if !is_empty { (apps::table(&share)) }
+    };
+    frame::framed(frame, title, &[], content)
+}
+
+/// The problems. The view says that there are none only if that is certain.
+fn verdict(frame: &PageFrame, share: &ClusterShare, report: &ProblemReport) -> Markup {
+    let rows = share.problems(report);
+    let (elsewhere, left_out) = match share.is_filtered() {
+        true => ((report.rows.len() - rows.len()).saturating_add(report.left_out), 0),
+        false => (0, report.left_out),
+    };
+    let is_certain = frame.outage.is_none() && report.doubts.is_empty() && report.left_out == 0;
+    let is_whole = !share.is_filtered() && share.view.only_namespaces.is_empty();
+    html! {
+        @if !rows.is_empty() {
+            (problems::list(rows, left_out))
+        } @else {
+            @if is_certain {
+                p.card.all-well {
+                    (state(Health::Good, if is_whole { "No problems" } else { "No problems here" }))
+                    @if share.pods.iter().any(|pod| pod.state.health.is_trouble()) {
+                        " " span.quiet { "A pod's trouble becomes a problem when it lasts." }
+                    }
+                }
+            }
+            // The style shows this sentence instead of the one above while minictl does not answer.
+            p.absent.if-stale[is_certain] { "It is not known whether there are problems now." }
+        }
+        @for doubt in report.doubts.iter().take(MAX_ITEMS) {
+            p.note { (state(Health::Warning, &format!("The list may be incomplete: {}", cut(doubt)))) }
+        }
+        @if elsewhere > 0 { p.note { a href="/" { "The cluster has " (counted(elsewhere, "other problem")) } } }
+        @if report.lacks_alarm_target && is_whole {
+            p.note { "The cluster sends no alarms yet. " (command("minictl alarms add NAME URL")) }
+        }
+    }
+}
+
+fn namespace_filter(share: &ClusterShare) -> Markup {
+    let view = share.view;
+    let mut namespaces: BTreeSet<&String> = view.only_namespaces.iter().collect();
+    namespaces.extend(view.pods.shown().into_iter().flatten().map(|pod| &pod.namespace));
+    namespaces.extend(view.apps.shown().into_iter().flatten().map(|app| &app.name.namespace));
+    let links = html! {
+        a href="/" aria-current=[share.namespace.is_none().then_some("page")] { "All" }
+        @for namespace in namespaces.iter().take(MAX_NAMESPACES) {
+            @let current = (share.namespace == Some(namespace.as_str())).then_some("page");
+            @let href = PageRoute::Namespace((*namespace).clone()).href();
+            a href=(href) aria-current=[current] data-key=(namespace) title=(namespace) { (namespace) }
+        }
+    };
+    html! {
+        @if namespaces.len() > NAMESPACES_IN_A_ROW {
+            details.menu id="namespaces" {
+                summary { (text::number(namespaces.len())) " namespaces" }
+                nav.card aria-label="Namespaces" { (links) (more(namespaces.len(), MAX_NAMESPACES, "namespace")) }
+            }
+        } @else if namespaces.len() > 1 || share.namespace.is_some() {
+            nav.tabs aria-label="Namespaces" { (links) }
+        } @else if let Some(namespace) = view.only_namespaces.first() {
+            p.badge { (namespace) }
+        }
+    }
+}
+
+fn first_steps(share: &ClusterShare) -> Markup {
+    let flag = share.namespace_flag();
+    let flag = if flag == "-A" { String::new() } else { format!(" {flag}") };
+    let steps = [
+        ("Start a web server", format!("minictl create deployment web --image=nginx{flag}")),
+        ("Apply Kubernetes' manifests", format!("minictl apply -f app.yaml{flag}")),
+        ("Run a compose file", "minictl compose up".to_owned()),
+    ];
+    let lacks_nodes = matches!(&share.view.nodes, ViewPart::Shown(nodes) if nodes.is_empty());
+    html! {
+        section.card.welcome id="welcome" aria-labelledby="welcome-title" {
+            h2 id="welcome-title" { "Nothing runs here yet" }
+            p.quiet {
+                @if lacks_nodes { "Add a node first. Then start an app" } @else { "Start an app" }
+                " in a terminal, and its pods appear on this page."
+            }
+            ul { @for (title, step) in &steps { li { h3 { (title) } (command(step)) } } }
+        }
+    }
+}

@@ -1,0 +1,171 @@
+//! The picture of the cluster: a box for each node, and one for the pods without a node.
+
+use std::collections::BTreeMap;
+
+use maud::{Markup, html};
+
+use super::ClusterShare;
+use super::tiles::{self, TileLimits};
+use crate::text::{self, counted, natural_order, word};
+use crate::widgets::{bar, command, more, node_link, part, section, state, state_of, tally};
+use crate::{Health, NodeBox, NodeGauge, PageRoute, PodTile, ViewPart};
+
+/// With more nodes, those in trouble get the boxes.
+const MAX_BOXES: usize = 12;
+/// The number of further nodes that a folded list names.
+const MAX_LISTED: usize = 300;
+const AMONG_OTHERS: TileLimits = TileLimits { named: 4, single: 48, stacks: 8 };
+const ALONE: TileLimits = TileLimits { named: 50, single: 500, stacks: 100 };
+
+/// A node with its pods.
+#[derive(Default)]
+struct NodeWithPods<'a> {
+    name: &'a str,
+    /// `None` if the node is deleted, or could not be read.
+    facts: Option<&'a NodeBox>,
+    pods: Vec<&'a PodTile>,
+}
+
+impl NodeWithPods<'_> {
+    fn health(&self) -> Health {
+        self.facts.map_or(Health::Neutral, |facts| facts.state.health)
+    }
+
+    fn worst_pod(&self) -> Health {
+        self.pods.iter().map(|pod| pod.state.health).min().unwrap_or_default()
+    }
+}
+
+pub(super) fn nodes(share: &ClusterShare) -> Markup {
+    let view = share.view;
+    let (waiting, nodes) = by_node(share);
+    let (boxes, rest) = nodes.split_at(nodes.len().min(MAX_BOXES));
+    let limits = if nodes.len() == 1 { ALONE } else { AMONG_OTHERS };
+    let body = html! {
+        @if view.nodes.shown().is_some_and(Vec::is_empty) {
+            p.absent { "The cluster has no node yet. This command prints the line that adds a machine: "
+                (command("minictl token create")) }
+        } @else if view.nodes.shown().is_some() && nodes.is_empty() {
+            p.absent { @if share.node.is_some() { "The cluster has no such node." } @else { "No pod has a node." } }
+        }
+        @if !matches!(view.nodes, ViewPart::NotAllowed) { (part(&view.nodes, "the nodes", |_| html! {})) }
+        (part(&view.pods, "the pods", |_| html! {}))
+        div.picture id="picture" {
+            @if !waiting.is_empty() {
+                div.card.node.waiting id="waiting" {
+                    div.title { h3 { "Without a node" } span.quiet { (counted(waiting.len(), "pod")) } }
+                    (tiles::pods(&waiting, TileLimits { single: 0, ..AMONG_OTHERS }, true))
+                }
+            }
+            @for node in boxes { (node_box(node, limits, view.pods.shown().is_some())) }
+        }
+        @if !rest.is_empty() { (further_nodes(rest)) }
+        @if matches!(view.nodes, ViewPart::NotAllowed) {
+            p.note.absent.locked { "Your login may not read the nodes, so the boxes show only your pods." }
+        }
+        @if !share.pods.is_empty() {
+            p.note.legend {
+                span { "A tile is a pod. Its size shows its memory." }
+                @if boxes.iter().any(|node| node.facts.is_some_and(|facts| facts.memory_bytes.requested.is_some())) {
+                    " " span.mark { "The mark on a bar shows how much the pods request." }
+                }
+            }
+        }
+    };
+    let same_command = match share.node {
+        _ if share.namespace.is_some() || matches!(view.nodes, ViewPart::NotAllowed) => {
+            format!("minictl get pods -o wide {}", share.namespace_flag())
+        }
+        Some(node) => format!("minictl describe node {}", word(node)),
+        None => "minictl top nodes".to_owned(),
+    };
+    section("nodes", if share.node.is_some() { "Pods" } else { "Nodes" }, &same_command, body)
+}
+
+/// The pods without a node, and the nodes in the order of display.
+fn by_node<'a>(share: &ClusterShare<'a>) -> (Vec<&'a PodTile>, Vec<NodeWithPods<'a>>) {
+    let mut by_name = BTreeMap::<&str, NodeWithPods>::new();
+    for pod in &share.pods {
+        by_name.entry(&pod.node).or_default().pods.push(pod);
+    }
+    let waiting = by_name.remove("").unwrap_or_default().pods;
+    for node in share.view.nodes.shown().into_iter().flatten() {
+        if !share.is_filtered() || share.node == Some(&node.name) || by_name.contains_key(node.name.as_str()) {
+            by_name.entry(&node.name).or_default().facts = Some(node);
+        }
+    }
+    let mut nodes: Vec<_> = by_name.into_iter().map(|(name, node)| NodeWithPods { name, ..node }).collect();
+    nodes.sort_by_key(|node| natural_order(node.name));
+    if nodes.len() > MAX_BOXES {
+        nodes.sort_by_cached_key(|node| (node.health().min(node.worst_pod()).urgency(), node.health().urgency()));
+    }
+    (waiting, nodes)
+}
+
+fn node_box(node: &NodeWithPods, limits: TileLimits, are_pods_known: bool) -> Markup {
+    html! {
+        div.card.node.(node.health().class()) data-key=(node.name) {
+            div.title {
+                h3 { (node_link(node.name)) }
+                @if are_pods_known { span.quiet { (counted(node.pods.len(), "pod")) } }
+                @if let Some(facts) = node.facts { (state_of(&facts.state)) }
+            }
+            @if let Some(facts) = node.facts {
+                div.gauges {
+                    (gauge("CPU", facts.cpu_millis, text::cpu))
+                    (gauge("Memory", facts.memory_bytes, text::memory))
+                }
+            }
+            (tiles::pods(&node.pods, limits, false))
+        }
+    }
+}
+
+fn gauge(title: &str, gauge: NodeGauge, amount: fn(u64) -> String) -> Markup {
+    let NodeGauge { capacity, requested, used } = gauge;
+    let requests = requested.map(|requested| format!("The pods request {}.", amount(requested)));
+    html! {
+        @if capacity > 0 {
+            div.gauge title=[requests.as_ref()] {
+                p {
+                    span.quiet { (title) } " "
+                    span {
+                        @if let Some(used) = used {
+                            strong { (format!("{:.0}%", used as f64 * 100.0 / capacity as f64)) }
+                        } @else {
+                            span aria-hidden="true" { "?" } span.unseen { "an unknown part" }
+                        }
+                        span.quiet { " of " (amount(capacity)) }
+                    }
+                    @if let Some(requests) = &requests { span.unseen { ". " (requests) } }
+                }
+                (bar(used, requested, capacity))
+            }
+        }
+    }
+}
+
+fn further_nodes(nodes: &[NodeWithPods]) -> Markup {
+    let pods = || nodes.iter().flat_map(|node| &node.pods);
+    html! {
+        details.card.further id="more-nodes" {
+            summary {
+                strong { (counted(nodes.len(), "more node")) } " " (tally(nodes.iter().map(NodeWithPods::health))) " "
+                strong { "with " (counted(pods().count(), "pod")) } " " (tally(pods().map(|pod| pod.state.health)))
+            }
+            ul {
+                @for node in nodes.iter().take(MAX_LISTED) {
+                    @let health = node.health().min(node.worst_pod());
+                    li data-key=(node.name) {
+                        a href=(PageRoute::Node(node.name.to_owned()).href()) title=(node.name) {
+                            (state(health, node.name))
+                            span.unseen { ", " (health.words()) ", " }
+                            small { (counted(node.pods.len(), "pod")) }
+                        }
+                    }
+                }
+            }
+            (more(nodes.len(), MAX_LISTED, "node"))
+        }
+    }
+}

@@ -1,0 +1,123 @@
+//! The document, and the header and the notices around each view.
+
+use maud::{DOCTYPE, Markup, html};
+
+use crate::text::{self, cut};
+use crate::widgets::{command, state};
+use crate::{Health, PageFrame, PageRoute};
+
+/// Four tiles. The style has the same picture for the header.
+const ICON: &str = "data:image/svg+xml,%3Csvg xmlns='http://www.w3.org/2000/svg' viewBox='0 0 16 16' \
+    fill='%231f8a5b'%3E%3Crect width='9' height='9' rx='2'/%3E%3Crect x='11' y='4' width='5' height='5' \
+    rx='1.5'/%3E%3Crect x='4' y='11' width='5' height='5' rx='1.5'/%3E%3Crect x='11' y='11' width='5' height='5' \
+    rx='1.5'/%3E%3C/svg%3E";
+
+/// The document that every address answers with. It has no data: the script puts a view into `#view`.
+pub fn shell() -> String {
+    let document = html! {
+        (DOCTYPE)
+        html lang="en" {
+            head {
+                meta charset="utf-8";
+                meta name="viewport" content="width=device-width, initial-scale=1";
+                meta name="color-scheme" content="light dark";
+                title { "minipod" }
+                link rel="icon" href=(ICON);
+                link rel="stylesheet" href="/style.css";
+                script src="/script.js" defer {}
+            }
+            body {
+                a.skip href="#main" { "Skip to the content" }
+                div.banner id="notice-ended" role="alert" hidden {
+                    (state(Health::Warning, "minictl ui does not answer, so this page shows old data."))
+                    p { "Start " code { "minictl ui" } " again, and open the address that it prints." }
+                }
+                div.door id="notice-key" role="alert" hidden {
+                    h1 { "This address works only once" }
+                    p { "A browser has used its key already, or the key has expired." }
+                    p { "Press Enter in the terminal of " code { "minictl ui" } " to get a new address." }
+                }
+                div.door id="notice-locked" role="alert" hidden {
+                    h1 { "This browser has no key" }
+                    p { "Open the address that " code { "minictl ui" } " has printed." }
+                    p { "Press Enter in its terminal to get a new address." }
+                }
+                noscript { p.door { "This page needs JavaScript to load and update its data." } }
+                div id="view" {}
+                div.unseen id="announce" role="status" {}
+            }
+        }
+    };
+    document.into_string()
+}
+
+/// The children of `#view`. `trail` has the views above this one, without the cluster's.
+pub(crate) fn framed(frame: &PageFrame, title: &str, trail: &[(PageRoute, &str)], content: Markup) -> String {
+    let view = html! {
+        header.top id="top" {
+            nav aria-label="Views above this one" {
+                a.brand href="/" { "minipod" span.unseen { ": the cluster" } }
+                @for (route, name) in trail { a href=(route.href()) title=(name) { (name) } }
+            }
+            p.login {
+                @if !frame.user.is_empty() { span title=(frame.user) { (frame.user) } " " }
+                @if !frame.cluster.is_empty() { span title=(frame.cluster) { (frame.cluster) } " " }
+                span.badge { "read-only" }
+            }
+        }
+        @if let Some(outage) = &frame.outage {
+            div.banner.stale id="stale" {
+                // The age changes with each update, so it stays outside of the text that a screen reader announces.
+                span role="alert" { (state(Health::Warning, "minictl cannot read the cluster.")) }
+                p {
+                    @if !outage.age.is_empty() { "The data below is " (outage.age) " old. " }
+                    (cut(&outage.reason))
+                }
+            }
+        }
+        main id="main" tabindex="-1" data-title={ (title) " · minipod" } { (content) }
+    };
+    text::with_visible_controls(&view.into_string())
+}
+
+/// The reason why an address has no view.
+#[derive(Debug, Clone)]
+pub enum PageNotice {
+    /// The first answer has not come yet.
+    Loading,
+    /// The object, such as `deployment shop/web`, does not exist.
+    NotFound(String),
+    /// The login may not read the object.
+    NotAllowed(String),
+    /// The reason why the object could not be read.
+    Failed(String),
+    /// The address names no view.
+    WrongAddress,
+}
+
+/// A view that has only a message.
+pub fn notice_view(frame: &PageFrame, notice: &PageNotice) -> String {
+    let (title, message, helpful) = match notice {
+        PageNotice::Loading => ("Loading", String::new(), ""),
+        PageNotice::NotFound(object) => ("Not found", format!("The cluster has no {object}."), ""),
+        PageNotice::NotAllowed(object) => {
+            ("Not allowed", format!("Your login may not read {object}."), "minictl auth whoami")
+        }
+        PageNotice::Failed(reason) => ("The view could not be read", reason.clone(), ""),
+        PageNotice::WrongAddress => ("No such view", "This address names no app and no pod.".to_owned(), ""),
+    };
+    let is_loading = matches!(notice, PageNotice::Loading);
+    let content = html! {
+        @if is_loading {
+            p.absent data-loading { "Loading…" }
+        } @else {
+            div.door {
+                h1 { (title) }
+                p { (cut(&message)) }
+                (command(helpful))
+                p { a href="/" { "Show the cluster" } }
+            }
+        }
+    };
+    framed(frame, title, &[], content)
+}

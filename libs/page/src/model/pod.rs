@@ -1,0 +1,109 @@
+//! The facts of a pod's view.
+
+use super::{PodTile, ProblemRow, StateText, TitledFact, ViewPart};
+
+/// A pod.
+#[derive(Debug, Clone, Default)]
+pub struct PodView {
+    /// The pod's name, place and state.
+    pub pod: PodTile,
+    /// Whether the pod is deleted. The view then has only the head and the log.
+    pub is_gone: bool,
+    /// Further facts for the head, such as the pod's address.
+    pub facts: Vec<TitledFact>,
+    /// The problems of the pod and of its app.
+    pub problems: Vec<ProblemRow>,
+    /// The output of `minictl why`.
+    pub why: ViewPart<String>,
+    /// The stages of the pod's start.
+    pub start: ViewPart<StartTimeline>,
+    /// The containers, in the order of display.
+    pub containers: Vec<ContainerCard>,
+    /// Whether the use of CPU and memory can be read. The containers have the samples.
+    pub usage: ViewPart<()>,
+    /// The log that the route asks for. The view links to the logs of the other containers.
+    pub log: LogExcerpt,
+}
+
+/// The answer of `minictl timeline`.
+#[derive(Debug, Clone, Default)]
+pub struct StartTimeline {
+    /// The stages in their order.
+    pub stages: Vec<StartStage>,
+    /// Says why the stages are incomplete, if they are.
+    pub note: String,
+}
+
+/// A stage of a pod's start. Its times count from the moment at which the API server accepted the pod.
+#[derive(Debug, Clone, Default)]
+pub struct StartStage {
+    /// The stage, such as `image`.
+    pub name: String,
+    /// The container. Empty for a stage of the whole pod.
+    pub container: String,
+    /// How far the stage has come.
+    pub progress: StageProgress,
+    /// The beginning, if it is known.
+    pub began_ms: Option<f64>,
+    /// The end, if it is known. For a stage that goes on, this is the present time.
+    pub ended_ms: Option<f64>,
+    /// The column DETAIL, without the words for the progress.
+    pub detail: String,
+}
+
+/// How far a stage has come.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub enum StageProgress {
+    /// The stage has not begun.
+    #[default]
+    Ahead,
+    /// The stage goes on.
+    Running,
+    /// The stage has ended.
+    Done,
+    /// The pod ended during the stage.
+    Aborted,
+}
+
+/// A container of a pod.
+#[derive(Debug, Clone, Default)]
+pub struct ContainerCard {
+    /// The container's name.
+    pub name: String,
+    /// Such as `init` or `helper from sidecar/logs`. Empty for an app container.
+    pub role: String,
+    /// The image.
+    pub image: String,
+    /// The container's state.
+    pub state: StateText,
+    /// The number of restarts.
+    pub restarts: u64,
+    /// The limit of CPU, in thousandths of a core.
+    pub cpu_limit_millis: Option<u64>,
+    /// The limit of memory.
+    pub memory_limit_bytes: Option<u64>,
+    /// The use since the page was opened, the oldest first.
+    pub samples: Vec<UsageSample>,
+}
+
+/// The use of a container at one time.
+#[derive(Debug, Clone, Copy, Default)]
+pub struct UsageSample {
+    /// The time on a monotonic clock with any origin.
+    pub at_ms: u64,
+    /// The CPU, in thousandths of a core.
+    pub cpu_millis: u64,
+    /// The memory.
+    pub memory_bytes: u64,
+}
+
+/// The end of a container's log.
+#[derive(Debug, Clone, Default)]
+pub struct LogExcerpt {
+    /// The container's name. Empty if it is unknown.
+    pub container: String,
+    /// Whether this is the log of the run before the last restart.
+    pub is_previous: bool,
+    /// The text. The view shows its last 200 lines.
+    pub text: ViewPart<String>,
+}

@@ -1,0 +1,71 @@
+//! The end of a container's log.
+
+use std::collections::HashMap;
+use std::hash::{DefaultHasher, Hash, Hasher};
+
+use maud::{Markup, html};
+
+use crate::text::{cut, without_colours, word};
+use crate::widgets::{MAX_ITEMS, part, section};
+use crate::{PageRoute, PodView};
+
+const MAX_LINES: usize = 200;
+
+/// `target` names the pod in a command.
+pub(super) fn excerpt(view: &PodView, target: &str) -> Markup {
+    let log = &view.log;
+    let mut same_command = format!("minictl logs {target}");
+    same_command.extend((!log.container.is_empty()).then(|| format!(" -c {}", word(&log.container))));
+    same_command.extend(log.is_previous.then_some(" -p"));
+    let body = html! { (choices(view)) (part(&log.text, "the log", |text| lines(text))) };
+    section("log", "Log", &same_command, body)
+}
+
+/// The links to the logs of the containers, if there is more than one log.
+fn choices(view: &PodView) -> Markup {
+    let mut logs = Vec::new();
+    for container in view.containers.iter().take(MAX_ITEMS) {
+        logs.push((&container.name, false));
+        logs.extend((container.restarts > 0).then_some((&container.name, true)));
+    }
+    html! {
+        @if logs.len() > 1 {
+            nav.tabs aria-label="Logs" {
+                @for (container, is_previous) in logs {
+                    @let (namespace, name) = (view.pod.namespace.clone(), view.pod.name.clone());
+                    @let route = PageRoute::Pod { namespace, name, container: container.clone(), is_previous };
+                    @let is_shown = *container == view.log.container && is_previous == view.log.is_previous;
+                    a href={ (route.href()) "#log" } aria-current=[is_shown.then_some("page")] title=(container) {
+                        (container) @if is_previous { ", previous run" }
+                    }
+                }
+            }
+        }
+    }
+}
+
+fn lines(text: &str) -> Markup {
+    let mut last: Vec<&str> = text.lines().rev().take(MAX_LINES).collect();
+    last.reverse();
+    let mut repeats = HashMap::new();
+    html! {
+        @if last.is_empty() {
+            p.absent { "The log is empty." }
+        } @else {
+            pre.card.log id="log-lines" data-follow tabindex="0" role="group" aria-label="The end of the log" {
+                @for line in last {
+                    span data-key=(key(line, &mut repeats)) { (cut(&without_colours(line))) "\n" }
+                }
+            }
+        }
+    }
+}
+
+/// The key of a line depends on its text. So the line keeps its element, and a selection, when older lines leave.
+fn key<'a>(line: &'a str, repeats: &mut HashMap<&'a str, usize>) -> String {
+    let repeat = repeats.entry(line).or_default();
+    *repeat += 1;
+    let mut hasher = DefaultHasher::new();
+    (line, *repeat).hash(&mut hasher);
+    format!("{:x}", hasher.finish())
+}

@@ -1,0 +1,47 @@
+//! The view of a pod.
+
+mod containers;
+mod log;
+mod waterfall;
+
+use maud::html;
+
+use crate::text::{cut, word};
+use crate::widgets::{self, MAX_ITEMS, command, node_link, part, section, state_of};
+use crate::{PageFrame, PageRoute, PodView, frame, problems};
+
+/// The view of a pod.
+pub fn pod_view(frame: &PageFrame, view: &PodView) -> String {
+    let pod = &view.pod;
+    let target = format!("{} -n {}", word(&pod.name), word(&pod.namespace));
+    let start = part(&view.start, "the stages of the start", waterfall::table);
+    let top = format!("minictl top pods {target} --containers");
+    let content = html! {
+        div.head id="head" {
+            div {
+                h1 { (pod.name) " " small { @if view.is_gone { "deleted pod" } @else { "pod" } } }
+                p.census {
+                    (state_of(&pod.state)) " "
+                    @if !pod.node.is_empty() { span { span.quiet { "Node " } (node_link(&pod.node)) } " " }
+                    @if !pod.age.is_empty() && !view.is_gone { span { span.quiet { "Age " } (pod.age) } " " }
+                    @for fact in view.facts.iter().take(MAX_ITEMS) {
+                        span { span.quiet { (cut(&fact.title)) " " } (state_of(&fact.value)) } " "
+                    }
+                }
+            }
+            @if !view.is_gone { (command(&format!("minictl describe pod {target}"))) }
+        }
+        (problems::of_object(&view.problems, &pod.namespace))
+        @if !view.is_gone {
+            (widgets::why(&view.why, &target))
+            div.columns.even id="columns" {
+                (section("timeline", "Start", &format!("minictl timeline {target}"), start))
+                (section("containers", "Containers", &top, containers::list(view)))
+            }
+        }
+        (log::excerpt(view, &target))
+    };
+    let mut trail = vec![(PageRoute::Namespace(pod.namespace.clone()), pod.namespace.as_str())];
+    trail.extend(pod.app.as_ref().map(|app| (PageRoute::App(app.clone()), app.name.as_str())));
+    frame::framed(frame, &pod.name, &trail, content)
+}

@@ -1,0 +1,61 @@
+//! The list of problems, at the top of each view.
+
+use maud::{Markup, html};
+
+use crate::text::{self, cut};
+use crate::widgets::{MAX_ITEMS, command, more, section, state};
+use crate::{Health, ProblemRow};
+
+/// Further problems are folded, so that the rest of the view stays on the first screen.
+const UNFOLDED: usize = 5;
+
+/// The problems, the critical ones first. `left_out` counts further problems that `rows` lacks.
+pub(crate) fn list(mut rows: Vec<&ProblemRow>, left_out: usize) -> Markup {
+    rows.sort_by_key(|row| !row.is_critical);
+    let all = rows.len().saturating_add(left_out);
+    rows.truncate(MAX_ITEMS);
+    let (first, folded) = rows.split_at(rows.len().min(UNFOLDED));
+    html! {
+        div.card.problems {
+            ul { @for row in first { (problem(row)) } }
+            @if all > first.len() {
+                details id="more-problems" {
+                    summary { (text::counted(all - first.len(), "more problem")) }
+                    ul { @for row in folded { (problem(row)) } }
+                    (more(all, rows.len(), "problem"))
+                }
+            }
+        }
+    }
+}
+
+/// The part of an app's or a pod's view. It is left out without a problem.
+pub(crate) fn of_object(rows: &[ProblemRow], namespace: &str) -> Markup {
+    let same_command = format!("minictl problems -n {}", text::word(namespace));
+    html! { @if !rows.is_empty() { (section("problems", "Problems", &same_command, list(rows.iter().collect(), 0))) } }
+}
+
+fn problem(row: &ProblemRow) -> Markup {
+    let (health, severity) = if row.is_critical { (Health::Failing, "Critical") } else { (Health::Warning, "Warning") };
+    html! {
+        li.problem.(health.class()) data-key={ (row.kind) " " (row.namespace) " " (row.object) } {
+            p.severity {
+                (state(health, severity))
+                @if !row.age.is_empty() { " " span.quiet { "for " (row.age) } }
+            }
+            div {
+                p.subject {
+                    @if let Some(route) = &row.route {
+                        a href=(route.href()) { (row.object) }
+                    } @else {
+                        strong { (row.object) }
+                    }
+                    @if !row.namespace.is_empty() { span.quiet { " in " (row.namespace) } }
+                    " " span.badge { (row.kind) }
+                }
+                p { (cut(&row.cause)) }
+            }
+            (command(&row.command))
+        }
+    }
+}

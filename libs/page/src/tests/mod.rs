@@ -1,0 +1,226 @@
+//! Tests of whole views.
+
+mod samples;
+mod text;
+
+use std::collections::BTreeSet;
+
+use self::samples::Samples;
+use crate::ViewPart::Shown;
+use crate::*;
+
+const PLAIN: Samples = Samples("");
+
+/// The text between `<` and `>` of each tag. maud escapes these signs everywhere else.
+fn tags(html: &str) -> impl Iterator<Item = &str> {
+    html.split('<').skip(1).map(|rest| rest.split_once('>').expect("a tag ends").0)
+}
+
+/// The values of an attribute in a piece of HTML.
+fn values<'a>(html: &'a str, attribute: &str) -> Vec<&'a str> {
+    let start = format!(" {attribute}=\"");
+    let value = |(at, _)| html[at + start.len()..].split('"').next().expect("a value");
+    html.match_indices(&start).map(value).collect()
+}
+
+/// The text of a piece of HTML, without its tags.
+fn words(html: &str) -> String {
+    html.split('<').map(|piece| piece.split_once('>').map_or(piece, |(_, text)| text)).collect()
+}
+
+fn overview(view: &ClusterView) -> String {
+    cluster_view(&PLAIN.frame(), view, &PageRoute::Cluster)
+}
+
+/// The number before a text, such as 1,200 in `1,200 pods`.
+fn number_before(html: &str, text: &str) -> usize {
+    let before = html.split_once(text).unwrap_or_else(|| panic!("no {text:?}")).0;
+    before.rsplit([' ', '>']).next().and_then(|digits| digits.replace(',', "").parse().ok()).expect("a number")
+}
+
+/// The number of pods with this class that the tiles and the stacks of a view stand for.
+fn pods_in_tiles(html: &str, class: &str) -> usize {
+    let stacks = tags(html).filter(|tag| values(tag, "class") == [format!("tile stack {class}")]);
+    html.matches(&format!("class=\"tile {class}\"")).count()
+        + stacks.map(|tag| number_before(tag, " pod")).sum::<usize>()
+}
+
+#[test]
+fn the_samples_have_unique_ids_and_keys_and_nothing_inline() {
+    for (name, view) in PLAIN.all() {
+        let page = shell().replace("<div id=\"view\">", &format!("<div id=\"view\">{view}"));
+        if let Some(folder) = std::env::var_os("MINIPOD_PAGE_SAMPLES").map(std::path::PathBuf::from) {
+            std::fs::create_dir_all(&folder).expect("the folder");
+            std::fs::write(folder.join("style.css"), STYLE).expect("the style");
+            std::fs::write(folder.join(format!("{name}.html")), page.replace("/style.css", "style.css"))
+                .expect("a page");
+        }
+        let ids = values(&page, "id");
+        assert_eq!(ids.len(), BTreeSet::from_iter(&ids).len(), "{name}: {ids:?}");
+        let mut keys_by_depth = vec![BTreeSet::new()];
+        for tag in tags(&view) {
+            let mut names = tag.split('"').step_by(2);
+            assert!(!names.any(|name| name.contains(" style=") || name.contains(" on")), "{name}: {tag}");
+            if tag.starts_with('/') {
+                keys_by_depth.pop();
+            } else {
+                let siblings = keys_by_depth.last_mut().expect("a parent");
+                assert!(values(tag, "data-key").into_iter().all(|key| siblings.insert(key)), "{name}: {tag}");
+                keys_by_depth.push(BTreeSet::new());
+            }
+        }
+    }
+}
+
+#[test]
+fn hostile_text_in_every_field_stays_text() {
+    const HOSTILE: &str =
+        "javascript:\"'></pre><script>&lt;$(id)`id`;\x1b]0;title\x07\r\0\u{9b}\u{202e}\u{2066}#?&name=";
+    // The names of the elements and of their attributes.
+    let structure = |html| tags(html).flat_map(|tag| tag.split('"').step_by(2)).collect::<String>();
+    let (hostile, harmless) = (Samples(HOSTILE).all(), Samples("x").all());
+    for ((name, html), (_, harmless)) in hostile.iter().zip(&harmless) {
+        assert_eq!(structure(html), structure(harmless), "{name}");
+        assert!(html.contains(r"&lt;script&gt;&amp;lt;$(id)`id`;\u{1b}]0;title\u{7}\r\u{0}\u{9b}\u{202e}"), "{name}");
+        assert!(!html.contains(['\x1b', '\x07', '\r', '\0', '\u{9b}', '\u{202e}', '\u{2066}']), "{name}");
+        for href in values(html, "href") {
+            let href = href.replace("&amp;", "&").replace("#log", "");
+            assert_eq!(PageRoute::parse(&href).map(|route| route.href()), Some(href), "{name}");
+        }
+        // The command of a problem comes from the API server as a whole. The views make all others from names.
+        let own_commands = values(html, "data-copy").into_iter().filter(|command| command.starts_with("minictl"));
+        assert_eq!(own_commands.filter(|command| command.contains(['$', '`', ';', '\''])).count(), 0, "{name}");
+    }
+}
+
+#[test]
+fn a_copied_command_is_one_line() {
+    let problem = ProblemRow { command: "minictl why a\nreboot\r".to_owned(), ..ProblemRow::default() };
+    let html = app_view(&PLAIN.frame(), &AppView { problems: vec![problem], ..PLAIN.app() });
+    assert!(values(&html, "data-copy").contains(&r"minictl why a\nreboot\r"));
+}
+
+#[test]
+fn a_large_cluster_is_summed_up_and_no_pod_is_lost() {
+    for (pods, nodes) in [(500, 1), (5_000, 1), (5_000, 12), (5_000, 50), (100_000, 1_000)] {
+        let html = overview(&PLAIN.large(pods, nodes));
+        assert!(html.len() < 200_000, "{pods} pods on {nodes} nodes: {} bytes", html.len());
+        let tab_stops = tags(&html).filter(|tag| tag.contains("class=\"tile") && !tag.contains("tabindex=\"-1\""));
+        assert_eq!(tab_stops.count(), 0);
+        let (picture, further) = html.split_once("id=\"more-nodes\"").unwrap_or((&html, ""));
+        let further_pods = further.split_once("<strong>with ").map(|(_, tally)| tally);
+        for (class, word, expected) in [("failing", " failing<", pods / 100), ("good", " ready<", pods - pods / 100)] {
+            assert_eq!(number_before(&html, word), expected, "the head");
+            let folded = further_pods.map_or(0, |tally| number_before(tally, word));
+            assert_eq!(pods_in_tiles(picture, class) + folded, expected, "{class} of {pods} pods on {nodes} nodes");
+        }
+        let boxes = picture.matches("class=\"card node ").count();
+        assert_eq!(boxes + further_pods.map_or(0, |_| number_before(further, " more nodes")), nodes);
+        let first_box = picture.split("class=\"card node ").nth(1).expect("a box");
+        assert!(nodes <= 12 || first_box.starts_with(&format!("failing\" data-key=\"node-{}\"", nodes - 1)));
+        assert_eq!(5 + number_before(&html, " more problem"), pods / 100 + 3);
+    }
+}
+
+#[test]
+fn the_only_failing_pod_of_thousands_has_its_name_in_the_first_box() {
+    let mut view = PLAIN.large(5_000, 50);
+    let (Shown(pods), Shown(nodes)) = (&mut view.pods, &mut view.nodes) else { panic!("a whole sample") };
+    nodes.iter_mut().for_each(|node| node.state.health = Health::Good);
+    pods.iter_mut().for_each(|pod| pod.state.health = Health::Good);
+    pods.push(PLAIN.tile("z/deployment/last", "1", "node-40", 1, (Health::Failing, "Error")));
+    let html = overview(&view);
+    assert!(words(html.split("class=\"card node ").nth(1).expect("a box")).contains("last-1 Error, 14 restarts"));
+}
+
+#[test]
+fn the_views_of_an_app_and_a_pod_are_bounded() {
+    let mut app = PLAIN.app();
+    app.pods = PLAIN.large(5_000, 5).pods;
+    app.why = Shown("line\n".repeat(100_000));
+    let html = app_view(&PLAIN.frame(), &app);
+    assert!(html.len() < 50_000 && html.contains("and 4,950 more pods") && html.contains("4,950 ready"));
+
+    let mut pod = PLAIN.pod(50_000);
+    pod.containers[0].samples[777].cpu_millis = 4_000;
+    pod.log.text = Shown(format!("first\n{}{}\r\nlast\r\n", "line\n".repeat(100_000), "ü".repeat(1 << 18)));
+    let html = pod_view(&PLAIN.frame(), &pod);
+    let log = words(html.split_once("<pre").expect("a log").1);
+    assert!(html.len() < 50_000 && log.ends_with("ü…\nlast\n") && log.lines().count() == 200);
+    assert!(values(&html, "points")[1].contains("1.6,9.1 "), "the short peak is at the top of the chart");
+}
+
+#[test]
+fn all_is_well_only_if_that_is_known() {
+    let with = |problems| overview(&ClusterView { problems, ..PLAIN.healthy() });
+    let doubted = ProblemReport { doubts: vec!["no majority".to_owned()], ..ProblemReport::default() };
+    let cut = ProblemReport { left_out: 1, ..ProblemReport::default() };
+    let stale = PageFrame { outage: Some(DataOutage::default()), ..PLAIN.frame() };
+    assert!(overview(&PLAIN.healthy()).contains("all-well"));
+    for (html, says) in [
+        (with(ViewPart::Loading), "data-loading"),
+        (with(ViewPart::NotAllowed), "may not read the problems"),
+        (with(ViewPart::Failed("too old".to_owned())), "could not read the problems: too old"),
+        (with(Shown(doubted)), "incomplete: no majority"),
+        (with(Shown(cut)), "not known"),
+        (cluster_view(&stale, &PLAIN.healthy(), &PageRoute::Cluster), "cannot read the cluster"),
+    ] {
+        assert!(html.contains(says) && !html.contains("all-well"), "{says}");
+    }
+    let unread = overview(&ClusterView { apps: Shown(vec![]), pods: ViewPart::NotAllowed, ..PLAIN.healthy() });
+    assert!(!unread.contains("Nothing runs") && !unread.contains("0 pods"));
+}
+
+#[test]
+fn a_namespace_and_a_node_show_their_share() {
+    for (route, shown, hidden) in [
+        (PageRoute::Namespace("home".to_owned()), ["4 pods", "NodeLost", "2 other problems"], ["worker", "node-b"]),
+        (PageRoute::Node("node-a".to_owned()), ["6 pods", "OutOfMemory", "2 other problems"], ["NodeLost", "photos"]),
+    ] {
+        let text = words(&cluster_view(&PLAIN.frame(), &PLAIN.broken(), &route));
+        assert!(shown.iter().all(|part| text.contains(part)), "{text}");
+        assert!(!hidden.iter().any(|part| text.contains(part)), "{text}");
+    }
+}
+
+#[test]
+fn the_bars_of_a_start_stay_on_the_axis_with_wrong_clocks() {
+    let stage = |(began_ms, ended_ms)| StartStage {
+        progress: StageProgress::Done,
+        began_ms,
+        ended_ms,
+        ..StartStage::default()
+    };
+    let times =
+        [(Some(-50.0), Some(25.0)), (Some(25.0), Some(100.0)), (Some(900.0), Some(50.0)), (None, Some(f64::NAN))];
+    let start = Shown(StartTimeline { stages: times.map(stage).into(), note: String::new() });
+    let html = pod_view(&PLAIN.frame(), &PodView { start, ..PLAIN.pod(0) });
+    assert_eq!(values(&html, "x"), ["0.0%", "25.0%", "50.0%"]);
+    assert_eq!(values(&html, "width"), ["25.0%", "75.0%", "0.0%"]);
+}
+
+/// The relative luminance of a colour of the style, as WCAG 2 defines it. The dark theme has the second value.
+fn luminance(name: &str, theme: usize) -> f64 {
+    let hex = STYLE.split(&format!("--{name}: #")).nth(theme + 1).unwrap_or_else(|| panic!("no colour {name}"));
+    let mut sum = 0.0;
+    for (at, weight) in [(0, 0.2126), (2, 0.7152), (4, 0.0722)] {
+        let value = f64::from(u8::from_str_radix(&hex[at..at + 2], 16).expect("a colour")) / 255.0;
+        sum += weight * if value <= 0.04045 { value / 12.92 } else { ((value + 0.055) / 1.055).powf(2.4) };
+    }
+    sum
+}
+
+#[test]
+fn each_colour_of_text_has_the_contrast_of_wcag_aa() {
+    for theme in [0, 1] {
+        for ink in ["ink", "quiet", "link", "failing", "warning", "changing", "good", "asleep"] {
+            let own_tint = format!("{ink}-tint");
+            let tint = if STYLE.contains(&own_tint) { own_tint.as_str() } else { "failing-tint" };
+            for ground in ["page", "card", "well", tint] {
+                let (one, other) = (luminance(ink, theme) + 0.05, luminance(ground, theme) + 0.05);
+                let contrast = (one / other).max(other / one);
+                assert!(contrast >= 4.5, "{ink} on {ground} in theme {theme}: {contrast:.2}");
+            }
+        }
+    }
+}

@@ -1,0 +1,66 @@
+//! Tests of the rules for text and addresses.
+
+use crate::text::*;
+use crate::{AppName, PageRoute};
+
+/// Each text of at most `length` of these pieces.
+fn all_texts(pieces: &[&str], length: usize) -> Vec<String> {
+    let shorter = if length == 0 { Vec::new() } else { all_texts(pieces, length - 1) };
+    let longer = shorter.iter().flat_map(|text| pieces.iter().map(move |piece| format!("{text}{piece}")));
+    longer.chain([String::new()]).collect()
+}
+
+#[test]
+fn only_a_plain_address_of_the_web_is_a_link() {
+    for url in ["https://a.example/b?c=d@e", "http://192.0.2.1:8080/", "http://[2001:db8::1]"] {
+        assert!(is_web_url(url), "{url}");
+    }
+    let other_schemes = ["javascript:alert(1)//https://", "data:text/html,a", "//a.example", " https://a.example"];
+    let wrong_hosts = ["https://", "https:///a", "https://a.example@b.example", "https://a\\b", "https://*.example"];
+    for url in other_schemes.into_iter().chain(wrong_hosts).chain(["https://a.example/\u{202e}", "http://a/ b"]) {
+        assert!(!is_web_url(url), "{url}");
+    }
+}
+
+#[test]
+fn only_a_valid_name_gets_into_a_command() {
+    assert_eq!(word("web-1.a_b"), "web-1.a_b");
+    assert_eq!(["", "--all", "a b", "a;b", "*", "~"].map(word), ["NAME"; 6]);
+}
+
+#[test]
+fn a_log_loses_its_colours_and_nothing_else() {
+    for text in all_texts(&["\x1b", "[", "1;", "J", "ü"], 4) {
+        assert_eq!(without_colours(&text), text);
+        assert_eq!(without_colours(&format!("\x1b[1;38:5:1m{text}\x1b[m")), text);
+    }
+}
+
+#[test]
+fn each_name_survives_its_address() {
+    for name in
+        all_texts(&["a", "&name=", "%41", "+", "#", "?", "/", "ü"], 3).into_iter().filter(|name| !name.is_empty())
+    {
+        let text = || name.clone();
+        for route in [
+            PageRoute::Namespace(text()),
+            PageRoute::Node(text()),
+            PageRoute::App(AppName { namespace: text(), name: text(), kind: text() }),
+            PageRoute::Pod { namespace: text(), name: "b".to_owned(), container: text(), is_previous: true },
+        ] {
+            assert_eq!(PageRoute::parse(&route.href()), Some(route));
+        }
+    }
+    assert_eq!(
+        ["/pod?name=a", "/app?namespace=a&name=b&kind=", "/other", ""].map(PageRoute::parse),
+        [const { None }; 4]
+    );
+}
+
+#[test]
+fn figures_are_short() {
+    assert_eq!([0, 999, 1_005, 1_234_567].map(number), ["0", "999", "1,005", "1,234,567"]);
+    assert_eq!([0, 1_536, 100 << 20, 2 << 30].map(memory), ["0 B", "1.5 KiB", "100 MiB", "2 GiB"]);
+    assert_eq!([0, 999, 1_000, 1_500, 16_000].map(cpu), ["0m", "999m", "1 core", "1.5 cores", "16 cores"]);
+    assert_eq!([-1.0, 0.44, 2_140.0, 840_000.0, 3e10].map(duration), ["0 ms", "0.4 ms", "2.1 s", "14 min", "347 d"]);
+}

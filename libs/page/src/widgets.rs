@@ -1,0 +1,188 @@
+//! The pieces that several views have.
+
+use maud::{Markup, html};
+
+use crate::text::{self, cut};
+use crate::{AppName, Health, PageRoute, StateText, TitledFact, ViewPart};
+
+/// The length at which a list of an app or a pod is cut.
+pub(crate) const MAX_ITEMS: usize = 50;
+/// The length at which the answer of `why` is cut.
+const MAX_WHY_LINES: usize = 100;
+
+impl Health {
+    /// The CSS class, which gives the colour and the sign.
+    pub(crate) fn class(self) -> &'static str {
+        match self {
+            Health::Failing => "failing",
+            Health::Warning => "warning",
+            Health::Changing => "changing",
+            Health::Good => "good",
+            Health::Asleep => "asleep",
+            Health::Done => "done",
+            Health::Neutral => "neutral",
+        }
+    }
+
+    /// The words after a number of pods, nodes or apps.
+    pub(crate) fn words(self) -> &'static str {
+        match self {
+            Health::Failing => "failing",
+            Health::Warning => "to look at",
+            Health::Changing => "in progress",
+            Health::Good => "ready",
+            Health::Asleep => "asleep",
+            Health::Done => "completed",
+            Health::Neutral => "other",
+        }
+    }
+
+    pub(crate) fn is_trouble(self) -> bool {
+        self <= Health::Warning
+    }
+
+    /// A key that sorts trouble first. All other states are equal, so that a list stays still during an update.
+    pub(crate) fn urgency(self) -> Health {
+        self.min(Health::Changing)
+    }
+}
+
+impl AppName {
+    /// The words that name the app in a command, such as `deployment/web -n shop`.
+    pub(crate) fn in_command(&self) -> String {
+        format!("{}/{} -n {}", text::word(&self.kind), text::word(&self.name), text::word(&self.namespace))
+    }
+
+    pub(crate) fn href(&self) -> String {
+        PageRoute::App(self.clone()).href()
+    }
+}
+
+/// A part of a view, with its title and the command that shows the same.
+pub(crate) fn section(id: &str, title: &str, same_command: &str, body: Markup) -> Markup {
+    html! {
+        section id=(id) data-part=(id) aria-labelledby={ (id) "-title" } {
+            div.heading {
+                h2 id={ (id) "-title" } { (title) }
+                (command(same_command))
+            }
+            (body)
+        }
+    }
+}
+
+/// The content of a part, or the reason why it is missing. `subject` is such as `the nodes`.
+pub(crate) fn part<T>(part: &ViewPart<T>, subject: &str, content: impl FnOnce(&T) -> Markup) -> Markup {
+    match part {
+        ViewPart::Shown(value) => content(value),
+        ViewPart::Loading => html! { p.absent data-loading { "Loading " (subject) "…" } },
+        ViewPart::NotAllowed => html! { p.absent.locked { "Your login may not read " (subject) "." } },
+        ViewPart::Failed(reason) => html! {
+            p.absent { (state(Health::Warning, &format!("minictl could not read {subject}: {reason}"))) }
+        },
+    }
+}
+
+/// A button that shows a command, and copies it.
+pub(crate) fn command(command: &str) -> Markup {
+    // A shell would run the text before a line break as soon as the user pastes it.
+    let command = cut(command).replace('\n', "\\n").replace('\t', "\\t");
+    html! {
+        @if !command.is_empty() {
+            button.command type="button" data-copy=(command) title="Copy this command" {
+                span.unseen { "Copy: " }
+                code { (command) }
+            }
+        }
+    }
+}
+
+/// Words with the sign of their state.
+pub(crate) fn state(health: Health, words: &str) -> Markup {
+    html! { @if !words.is_empty() { span.state.(health.class()) { span { (cut(words)) } } } }
+}
+
+pub(crate) fn state_of(value: &StateText) -> Markup {
+    state(value.health, &value.text)
+}
+
+/// The number of items in each state, such as "2 failing, 18 ready".
+pub(crate) fn tally(healths: impl IntoIterator<Item = Health>) -> Markup {
+    let mut counts = std::collections::BTreeMap::<Health, usize>::new();
+    for health in healths {
+        *counts.entry(health).or_default() += 1;
+    }
+    html! {
+        span.tally {
+            @for (health, count) in counts {
+                (state(health, &format!("{} {}", text::number(count), health.words()))) " "
+            }
+        }
+    }
+}
+
+/// Says how many items a cut list lacks.
+pub(crate) fn more(all: usize, shown: usize, noun: &str) -> Markup {
+    html! { @if all > shown { p.more { "and " (text::counted(all - shown, &format!("more {noun}"))) } } }
+}
+
+pub(crate) fn facts(facts: &[TitledFact]) -> Markup {
+    html! {
+        @if !facts.is_empty() {
+            dl.facts {
+                @for fact in facts.iter().take(MAX_ITEMS) {
+                    div { dt { (cut(&fact.title)) } dd { (state_of(&fact.value)) } }
+                }
+            }
+        }
+        (more(facts.len(), MAX_ITEMS, "line"))
+    }
+}
+
+/// A bar that is filled up to `used`, with a mark at `marked`. The text beside it has the figures.
+pub(crate) fn bar(used: Option<u64>, marked: Option<u64>, whole: u64) -> Markup {
+    let is_nearly_full = used.is_some_and(|used| used as f64 >= whole as f64 * 0.9);
+    html! {
+        svg.bar.full[is_nearly_full] aria-hidden="true" {
+            rect.track y="3" width="100%" height="6" rx="3" {}
+            @if let Some(used) = used {
+                rect.used y="3" width=(text::percent(used as f64, whole as f64)) height="6" rx="3" {}
+            }
+            @if let Some(marked) = marked.map(|marked| text::percent(marked as f64, whole as f64)) {
+                line x1=(marked) x2=(marked) y2="12" {}
+            }
+        }
+    }
+}
+
+/// An address of an app. Only an address of the web is a link.
+pub(crate) fn address(url: &str) -> Markup {
+    html! {
+        @if text::is_web_url(url) {
+            a.url href=(url) target="_blank" rel="noreferrer" { (url) }
+        } @else {
+            span.url { (cut(url)) }
+        }
+    }
+}
+
+/// A link to a node's share of the cluster's view.
+pub(crate) fn node_link(node: &str) -> Markup {
+    html! { @if !node.is_empty() { a href=(PageRoute::Node(node.to_owned()).href()) { (node) } } }
+}
+
+/// The part with the answer of `minictl why`. `target` has the words after `why`.
+pub(crate) fn why(answer: &ViewPart<String>, target: &str) -> Markup {
+    let body = part(answer, "the explanation", |answer| {
+        html! {
+            div.card.answer {
+                @for line in answer.lines().take(MAX_WHY_LINES) {
+                    @let words = line.trim_start_matches(' ');
+                    p data-depth=(((line.len() - words.len()) / 2).min(3)) { (cut(words)) }
+                }
+                (more(answer.lines().count(), MAX_WHY_LINES, "line"))
+            }
+        }
+    });
+    section("why", "Explanation", &format!("minictl why {target}"), body)
+}
