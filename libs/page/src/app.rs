@@ -138,7 +138,9 @@ fn pod_table(pods: &[PodTile]) -> Markup {
                     tbody {
                         @for pod in shown {
                             tr data-key=(pod.name) {
-                                th scope="row" { (pod_link(&pod.namespace, &pod.name)) }
+                                th scope="row" {
+                                    a href=(PageRoute::pod(&pod.namespace, &pod.name).href()) { (pod.name) }
+                                }
                                 td.lead { (state_of(&pod.state)) }
                                 td data-label="Node" { (node_link(&pod.node)) }
                                 td.figure data-label="Restarts" { (pod.restarts) }
@@ -165,8 +167,9 @@ fn gone_table(pods: &[GonePod], namespace: &str) -> Markup {
                 thead { tr { th { "Log of pod" } th { "End" } th { "Node" } th.figure { "Deleted" } } }
                 tbody {
                     @for pod in pods.iter().take(MAX_ITEMS) {
-                        tr {
-                            th scope="row" { (pod_link(namespace, &pod.name)) }
+                        @let route = PageRoute::gone_pod(namespace, &pod.name, &pod.uid);
+                        tr data-key=(pod.uid) {
+                            th scope="row" { a href=(route.href()) { (pod.name) } }
                             td.lead { (state_of(&pod.state)) }
                             td data-label="Node" { (node_link(&pod.node)) }
                             td.figure data-label="Deleted" { @if !pod.age.is_empty() { (pod.age) " ago" } }
@@ -177,8 +180,4 @@ fn gone_table(pods: &[GonePod], namespace: &str) -> Markup {
             (more(pods.len(), MAX_ITEMS, "pod"))
         }
     }
-}
-
-fn pod_link(namespace: &str, name: &str) -> Markup {
-    html! { a href=(PageRoute::pod(namespace, name).href()) { (name) } }
 }

@@ -2,7 +2,7 @@
 
 use std::fmt::Write as _;
 
-use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, percent_decode_str, utf8_percent_encode};
+use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 
 use crate::AppName;
 
@@ -26,6 +26,8 @@ pub enum PageRoute {
         namespace: String,
         /// The pod's name.
         name: String,
+        /// The uid of a deleted pod, because a StatefulSet gives its next pod the same name. Empty for the newest pod.
+        gone_uid: String,
         /// The container whose log the view shows. Empty for the container that `minictl logs` chooses.
         container: String,
         /// Whether the log is that of the run before the last restart.
@@ -36,29 +38,13 @@ pub enum PageRoute {
 impl PageRoute {
     /// The view of a pod with its usual log.
     pub fn pod(namespace: &str, name: &str) -> PageRoute {
-        PageRoute::Pod { namespace: namespace.into(), name: name.into(), container: String::new(), is_previous: false }
+        PageRoute::gone_pod(namespace, name, "")
     }
 
-    /// The route of a path with its query, as [`href`](Self::href) writes them. `None` if they name no view.
-    pub fn parse(href: &str) -> Option<PageRoute> {
-        let (path, query) = href.split_once('?').unwrap_or((href, ""));
-        let value = |name| parameter(query, name);
-        Some(match path {
-            "/" => {
-                let share = value("node").map(PageRoute::Node).or_else(|| value("namespace").map(PageRoute::Namespace));
-                share.unwrap_or(PageRoute::Cluster)
-            }
-            "/app" => {
-                PageRoute::App(AppName { namespace: value("namespace")?, name: value("name")?, kind: value("kind")? })
-            }
-            "/pod" => PageRoute::Pod {
-                namespace: value("namespace")?,
-                name: value("name")?,
-                container: value("container").unwrap_or_default(),
-                is_previous: value("previous").is_some_and(|previous| previous == "1"),
-            },
-            _ => return None,
-        })
+    /// The view of a deleted pod with its usual log.
+    pub(crate) fn gone_pod(namespace: &str, name: &str, uid: &str) -> PageRoute {
+        let (namespace, name, gone_uid) = (namespace.to_owned(), name.to_owned(), uid.to_owned());
+        PageRoute::Pod { namespace, name, gone_uid, container: String::new(), is_previous: false }
     }
 
     /// The path and the query, such as `/pod?namespace=shop&name=web-1`. The values are percent-encoded.
@@ -70,20 +56,19 @@ impl PageRoute {
             PageRoute::App(AppName { namespace, name, kind }) => {
                 with_query("/app", &[("namespace", namespace), ("kind", kind), ("name", name)])
             }
-            PageRoute::Pod { namespace, name, container, is_previous } => {
+            PageRoute::Pod { namespace, name, gone_uid, container, is_previous } => {
                 let previous = if *is_previous { "1" } else { "" };
-                let query =
-                    [("namespace", &**namespace), ("name", name), ("container", container), ("previous", previous)];
+                let query = [
+                    ("namespace", &**namespace),
+                    ("name", name),
+                    ("gone", gone_uid),
+                    ("container", container),
+                    ("previous", previous),
+                ];
                 with_query("/pod", &query)
             }
         }
     }
-}
-
-/// The first value of a parameter, unless it is empty.
-fn parameter(query: &str, name: &str) -> Option<String> {
-    let value = query.split('&').find_map(|pair| pair.strip_prefix(name)?.strip_prefix('='))?;
-    (!value.is_empty()).then(|| percent_decode_str(value).decode_utf8_lossy().into_owned())
 }
 
 /// Appends the parameters that have a value.

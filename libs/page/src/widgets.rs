@@ -87,10 +87,10 @@ pub(crate) fn part<T>(part: &ViewPart<T>, subject: &str, content: impl FnOnce(&T
 pub(crate) fn command(command: &str) -> Markup {
     // A shell would run the text before a line break as soon as the user pastes it.
     let command = cut(command).replace('\n', "\\n").replace('\t', "\\t");
+    let action = format!("Copy: {command}");
     html! {
         @if !command.is_empty() {
-            button.command type="button" data-copy=(command) title="Copy this command" {
-                span.unseen { "Copy: " }
+            button.command type="button" data-copy=(command) title=(action) aria-label=(action) {
                 code { (command) }
             }
         }
@@ -149,7 +149,7 @@ pub(crate) fn bar(used: Option<u64>, marked: Option<u64>, whole: u64) -> Markup 
                 rect.used y="3" width=(text::percent(used as f64, whole as f64)) height="6" rx="3" {}
             }
             @if let Some(marked) = marked.map(|marked| text::percent(marked as f64, whole as f64)) {
-                line x1=(marked) x2=(marked) y2="12" {}
+                line x1=(marked) x2=(marked) y1="1" y2="11" {}
             }
         }
     }

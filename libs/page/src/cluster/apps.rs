@@ -27,6 +27,7 @@ fn rows(share: &ClusterShare) -> Markup {
         )
     });
     let (shown, rest) = apps.split_at(apps.len().min(if share.is_filtered() { MAX_FILTERED_ROWS } else { MAX_ROWS }));
+    let has_namespaces = share.namespace.is_none() && share.view.only_namespaces.len() != 1;
     let has_urls = shown.iter().any(|app| !app.urls.is_empty());
     let has_sleep = shown.iter().any(|app| !app.sleep.is_empty());
     let has_backups = shown.iter().any(|app| !app.backup.text.is_empty());
@@ -37,7 +38,9 @@ fn rows(share: &ClusterShare) -> Markup {
             div.card {
                 table.rows {
                     thead { tr {
-                        th { "App" } th { "Namespace" } th { "State" }
+                        th { "App" }
+                        @if has_namespaces { th { "Namespace" } }
+                        th { "State" }
                         @if has_urls { th { "Address" } }
                         @if has_sleep { th { "Sleep" } }
                         @if has_backups { th { "Backup" } }
@@ -48,7 +51,7 @@ fn rows(share: &ClusterShare) -> Markup {
                                 th scope="row" {
                                     a href=(app.name.href()) { (app.name.name) } " " small { (app.name.kind) }
                                 }
-                                td data-label="Namespace" { (app.name.namespace) }
+                                @if has_namespaces { td data-label="Namespace" { (app.name.namespace) } }
                                 td.lead { (state(app.health, &app.state)) }
                                 @if has_urls { td.wide { (first_address(app)) } }
                                 @if has_sleep { td data-label="Sleep" { (cut(&app.sleep)) } }

@@ -79,6 +79,7 @@ pub fn cluster_view(frame: &PageFrame, view: &ClusterView, route: &PageRoute) ->
         (Some(namespace), _) => ("namespace", namespace),
         (_, Some(node)) => ("node", node),
         _ if view.only_namespaces.is_empty() => ("", "Cluster"),
+        _ if view.only_namespaces.len() == 1 => ("namespace", view.only_namespaces[0].as_str()),
         _ => ("", "Your namespaces"),
     };
     let is_known = view.pods.shown().is_some() && view.apps.shown().is_some();
@@ -145,6 +146,8 @@ fn namespace_filter(share: &ClusterShare) -> Markup {
     let mut namespaces: BTreeSet<&String> = view.only_namespaces.iter().collect();
     namespaces.extend(view.pods.shown().into_iter().flatten().map(|pod| &pod.namespace));
     namespaces.extend(view.apps.shown().into_iter().flatten().map(|app| &app.name.namespace));
+    let mut namespaces = Vec::from_iter(namespaces);
+    namespaces.sort_by_key(|namespace| text::natural_order(namespace));
     let links = html! {
         a href="/" aria-current=[share.namespace.is_none().then_some("page")] { "All" }
         @for namespace in namespaces.iter().take(MAX_NAMESPACES) {
@@ -161,8 +164,6 @@ fn namespace_filter(share: &ClusterShare) -> Markup {
             }
         } @else if namespaces.len() > 1 || share.namespace.is_some() {
             nav.tabs aria-label="Namespaces" { (links) }
-        } @else if let Some(namespace) = view.only_namespaces.first() {
-            p.badge { (namespace) }
         }
     }
 }

@@ -14,7 +14,7 @@ use crate::{Health, NodeBox, NodeGauge, PageRoute, PodTile, ViewPart};
 const MAX_BOXES: usize = 12;
 /// The number of further nodes that a folded list names.
 const MAX_LISTED: usize = 300;
-const AMONG_OTHERS: TileLimits = TileLimits { named: 4, single: 48, stacks: 8 };
+const AMONG_OTHERS: TileLimits = TileLimits { named: 4, single: 48, stacks: 9 };
 const ALONE: TileLimits = TileLimits { named: 50, single: 500, stacks: 100 };
 
 /// A node with its pods.
@@ -40,7 +40,6 @@ pub(super) fn nodes(share: &ClusterShare) -> Markup {
     let view = share.view;
     let (waiting, nodes) = by_node(share);
     let (boxes, rest) = nodes.split_at(nodes.len().min(MAX_BOXES));
-    let limits = if nodes.len() == 1 { ALONE } else { AMONG_OTHERS };
     let body = html! {
         @if view.nodes.shown().is_some_and(Vec::is_empty) {
             p.absent { "The cluster has no node yet. This command prints the line that adds a machine: "
@@ -51,13 +50,13 @@ pub(super) fn nodes(share: &ClusterShare) -> Markup {
         @if !matches!(view.nodes, ViewPart::NotAllowed) { (part(&view.nodes, "the nodes", |_| html! {})) }
         (part(&view.pods, "the pods", |_| html! {}))
         div.picture id="picture" {
-            @if !waiting.is_empty() {
-                div.card.node.waiting id="waiting" {
-                    div.title { h3 { "Without a node" } span.quiet { (counted(waiting.len(), "pod")) } }
-                    (tiles::pods(&waiting, TileLimits { single: 0, ..AMONG_OTHERS }, true))
-                }
+            @for node in boxes { (node_box(node, nodes.len() == 1, view.pods.shown().is_some())) }
+        }
+        @if !waiting.is_empty() {
+            div.card.node.waiting id="waiting" {
+                div.title { h3 { "Without a node" } span.quiet { (counted(waiting.len(), "pod")) } }
+                (tiles::pods(&waiting, TileLimits { single: 0, ..AMONG_OTHERS }, true))
             }
-            @for node in boxes { (node_box(node, limits, view.pods.shown().is_some())) }
         }
         @if !rest.is_empty() { (further_nodes(rest)) }
         @if matches!(view.nodes, ViewPart::NotAllowed) {
@@ -67,7 +66,7 @@ pub(super) fn nodes(share: &ClusterShare) -> Markup {
             p.note.legend {
                 span { "A tile is a pod. Its size shows its memory." }
                 @if boxes.iter().any(|node| node.facts.is_some_and(|facts| facts.memory_bytes.requested.is_some())) {
-                    " " span.mark { "The mark on a bar shows how much the pods request." }
+                    " " span { "The mark on a bar shows how much the pods request." }
                 }
             }
         }
@@ -102,11 +101,17 @@ fn by_node<'a>(share: &ClusterShare<'a>) -> (Vec<&'a PodTile>, Vec<NodeWithPods<
     (waiting, nodes)
 }
 
-fn node_box(node: &NodeWithPods, limits: TileLimits, are_pods_known: bool) -> Markup {
+fn node_box(node: &NodeWithPods, is_alone: bool, are_pods_known: bool) -> Markup {
+    let limits = match node.health() {
+        _ if is_alone => ALONE,
+        // The pods of a lost node all have the same trouble, so their names would add nothing.
+        Health::Failing => TileLimits { named: 0, ..AMONG_OTHERS },
+        _ => AMONG_OTHERS,
+    };
     html! {
         div.card.node.(node.health().class()) data-key=(node.name) {
             div.title {
-                h3 { (node_link(node.name)) }
+                h3 title=(node.name) { (node_link(node.name)) }
                 @if are_pods_known { span.quiet { (counted(node.pods.len(), "pod")) } }
                 @if let Some(facts) = node.facts { (state_of(&facts.state)) }
             }

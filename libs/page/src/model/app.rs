@@ -60,6 +60,8 @@ pub struct AppClaim {
 pub struct GonePod {
     /// The pod's name.
     pub name: String,
+    /// The pod's uid.
+    pub uid: String,
     /// The node that keeps the log.
     pub node: String,
     /// How the pod ended, such as `OOMKilled`.

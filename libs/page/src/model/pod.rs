@@ -7,8 +7,8 @@ use super::{PodTile, ProblemRow, StateText, TitledFact, ViewPart};
 pub struct PodView {
     /// The pod's name, place and state.
     pub pod: PodTile,
-    /// Whether the pod is deleted. The view then has only the head and the log.
-    pub is_gone: bool,
+    /// The pod's uid if the pod is deleted. The view then has only the head and the log.
+    pub gone_uid: Option<String>,
     /// Further facts for the head, such as the pod's address.
     pub facts: Vec<TitledFact>,
     /// The problems of the pod and of its app.

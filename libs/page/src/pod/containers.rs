@@ -10,6 +10,9 @@ use crate::{ContainerCard, PodView};
 const MAX_POINTS: usize = 120;
 /// The top of a chart is this factor above the limit or the peak.
 const HEADROOM: f64 = 1.1;
+/// A chart without a limit reaches at least these values, so that an idle container does not look busy.
+const LOWEST_TOP_MILLIS: u64 = 100;
+const LOWEST_TOP_BYTES: u64 = 32 << 20;
 
 pub(super) fn list(view: &PodView) -> Markup {
     html! {
@@ -35,8 +38,8 @@ fn card(container: &ContainerCard) -> Markup {
             p.image { (cut(&container.image)) }
             @if !container.samples.is_empty() {
                 div.gauges {
-                    (chart("CPU", &cpu, container.cpu_limit_millis, text::cpu))
-                    (chart("Memory", &memory, container.memory_limit_bytes, text::memory))
+                    (chart("CPU", &cpu, container.cpu_limit_millis, LOWEST_TOP_MILLIS, text::cpu))
+                    (chart("Memory", &memory, container.memory_limit_bytes, LOWEST_TOP_BYTES, text::memory))
                 }
             }
         }
@@ -44,10 +47,10 @@ fn card(container: &ContainerCard) -> Markup {
 }
 
 /// `series` has the time and the value of each sample.
-fn chart(title: &str, series: &[(u64, u64)], limit: Option<u64>, amount: fn(u64) -> String) -> Markup {
+fn chart(title: &str, series: &[(u64, u64)], limit: Option<u64>, lowest_top: u64, amount: fn(u64) -> String) -> Markup {
     let (Some(&(first_ms, _)), Some(&(last_ms, latest))) = (series.first(), series.last()) else { return html! {} };
     let peak = series.iter().map(|(_, value)| *value).max().unwrap_or_default();
-    let top = peak.max(limit.unwrap_or_default()).max(1) as f64 * HEADROOM;
+    let top = peak.max(limit.unwrap_or(lowest_top)).max(1) as f64 * HEADROOM;
     let span_ms = last_ms.saturating_sub(first_ms);
     let mut points = Vec::new();
     for samples in series.chunks(series.len().div_ceil(MAX_POINTS)) {

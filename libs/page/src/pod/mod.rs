@@ -12,27 +12,27 @@ use crate::{PageFrame, PageRoute, PodView, frame, problems};
 
 /// The view of a pod.
 pub fn pod_view(frame: &PageFrame, view: &PodView) -> String {
-    let pod = &view.pod;
+    let (pod, is_gone) = (&view.pod, view.gone_uid.is_some());
     let target = format!("{} -n {}", word(&pod.name), word(&pod.namespace));
     let start = part(&view.start, "the stages of the start", waterfall::table);
     let top = format!("minictl top pods {target} --containers");
     let content = html! {
         div.head id="head" {
             div {
-                h1 { (pod.name) " " small { @if view.is_gone { "deleted pod" } @else { "pod" } } }
+                h1 { (pod.name) " " small { @if is_gone { "deleted pod" } @else { "pod" } } }
                 p.census {
                     (state_of(&pod.state)) " "
                     @if !pod.node.is_empty() { span { span.quiet { "Node " } (node_link(&pod.node)) } " " }
-                    @if !pod.age.is_empty() && !view.is_gone { span { span.quiet { "Age " } (pod.age) } " " }
+                    @if !pod.age.is_empty() && !is_gone { span { span.quiet { "Age " } (pod.age) } " " }
                     @for fact in view.facts.iter().take(MAX_ITEMS) {
                         span { span.quiet { (cut(&fact.title)) " " } (state_of(&fact.value)) } " "
                     }
                 }
             }
-            @if !view.is_gone { (command(&format!("minictl describe pod {target}"))) }
+            @if !is_gone { (command(&format!("minictl describe pod {target}"))) }
         }
         (problems::of_object(&view.problems, &pod.namespace))
-        @if !view.is_gone {
+        @if !is_gone {
             (widgets::why(&view.why, &target))
             div.columns.even id="columns" {
                 (section("timeline", "Start", &format!("minictl timeline {target}"), start))

@@ -120,6 +120,9 @@ impl Samples {
         pods[5] = self.tile("shop/deployment/worker", "7d9c5b6f4-x0k2p", "node-a", 256, (Failing, "OOMKilled"));
         pods[2].state = self.state(Warning, "Running, not ready");
         pods[1].state = self.state(Changing, "ContainerCreating");
+        for pod in pods.iter_mut().filter(|pod| pod.node.ends_with("node-c") && pod.state.health != Done) {
+            pod.state = self.state(Failing, "Unknown");
+        }
         pods.push(self.tile("home/deployment/photos", "58b7c-q7w2m", "", 1_200, (Changing, "Pending")));
         (apps[1].health, apps[1].state) = (Failing, self.text("1 of 2 ready"));
         apps[2].backup = self.state(Warning, "2d old");
@@ -173,6 +176,7 @@ impl Samples {
         };
         let gone = GonePod {
             name: self.text("web-6c8d7f5b9-h4n8r"),
+            uid: self.text("5b1f"),
             node: self.text("node-b"),
             state: self.state(Failing, "exit code 137 (OOMKilled)"),
             age: self.text("9h"),
@@ -246,7 +250,7 @@ impl Samples {
                    events, newest first:\n  12s ago (3 times): Unhealthy: the readiness probe gets status 503";
         PodView {
             pod: self.tile("shop/deployment/web", "7d9c5b6f4-b7t4z", "node-b", 256, (Warning, "Running, not ready")),
-            is_gone: false,
+            gone_uid: None,
             facts: self.facts(&[("Address", Neutral, "10.42.1.17")]),
             problems: Vec::new(),
             why: Shown(self.text(why)),
@@ -298,7 +302,7 @@ impl Samples {
             ("node", cluster_view(&frame, &self.large(500, 5), &PageRoute::Node(self.text("node-1")))),
             ("app", app_view(&frame, &self.app())),
             ("pod", pod_view(&frame, &self.pod(60))),
-            ("gone", pod_view(&frame, &PodView { is_gone: true, ..self.pod(0) })),
+            ("gone", pod_view(&frame, &PodView { gone_uid: Some(self.text("5b1f")), ..self.pod(0) })),
             ("missing", notice_view(&frame, &PageNotice::NotFound(self.text("deployment shop/web")))),
             ("denied", notice_view(&frame, &PageNotice::NotAllowed(self.text("deployment shop/web")))),
             ("failed", notice_view(&frame, &PageNotice::Failed(self.text("no answer within 10s")))),

@@ -1,7 +1,7 @@
 //! Tests of the rules for text and addresses.
 
+use crate::PageRoute;
 use crate::text::*;
-use crate::{AppName, PageRoute};
 
 /// Each text of at most `length` of these pieces.
 fn all_texts(pieces: &[&str], length: usize) -> Vec<String> {
@@ -37,24 +37,10 @@ fn a_log_loses_its_colours_and_nothing_else() {
 }
 
 #[test]
-fn each_name_survives_its_address() {
-    for name in
-        all_texts(&["a", "&name=", "%41", "+", "#", "?", "/", "ü"], 3).into_iter().filter(|name| !name.is_empty())
-    {
-        let text = || name.clone();
-        for route in [
-            PageRoute::Namespace(text()),
-            PageRoute::Node(text()),
-            PageRoute::App(AppName { namespace: text(), name: text(), kind: text() }),
-            PageRoute::Pod { namespace: text(), name: "b".to_owned(), container: text(), is_previous: true },
-        ] {
-            assert_eq!(PageRoute::parse(&route.href()), Some(route));
-        }
-    }
-    assert_eq!(
-        ["/pod?name=a", "/app?namespace=a&name=b&kind=", "/other", ""].map(PageRoute::parse),
-        [const { None }; 4]
-    );
+fn a_name_stays_one_value_of_an_address() {
+    let route = PageRoute::gone_pod("a&name=b", "%41+#?/ü", "5b1f-0.a");
+    assert_eq!(route.href(), "/pod?namespace=a%26name%3Db&name=%2541%2B%23%3F%2F%C3%BC&gone=5b1f-0.a");
+    assert_eq!(PageRoute::pod("a", "b").href(), "/pod?namespace=a&name=b");
 }
 
 #[test]
