@@ -11,6 +11,7 @@
 //! | `authority` | the cluster's CA for sites, and its encrypted keys |
 //! | `leaf` | the certificates of hosts |
 //! | [`acme`] | the client that gets certificates from a public CA |
+//! | [`http`] | the HTTP client for servers outside of the cluster, which the alarms use too |
 //! | `text` | foreign text and times for messages |
 //!
 //! Each certificate has one host or wildcard, and its key stays in the namespace `kube-system`. So a team never holds
@@ -21,6 +22,7 @@ pub mod acme;
 mod authority;
 mod credentials;
 mod decide;
+pub mod http;
 mod leaf;
 mod record;
 mod schedule;

@@ -268,7 +268,7 @@ pub fn machine_roots() -> &'static RootCertStore {
 }
 
 /// The authorities in a PEM text; `None` if it has none, or an invalid one.
-pub(crate) fn roots(pem: &str) -> Option<RootCertStore> {
+pub fn roots(pem: &str) -> Option<RootCertStore> {
     let mut roots = RootCertStore::empty();
     for certificate in CertificateDer::pem_slice_iter(pem.as_bytes()) {
         roots.add(certificate.ok()?).ok()?;

@@ -4,10 +4,13 @@ use serde_json::json;
 
 use super::{
     failure::Failure,
-    transport::{REQUEST_TIMEOUT, http_client, unreachable},
+    transport::unreachable,
     update::{self, Change},
 };
-use crate::settings::{Acme, Provider, machine_roots, roots};
+use crate::{
+    http::{self, REQUEST_TIMEOUT},
+    settings::{Acme, Provider},
+};
 
 /// Changes the record with this value for a host or a wildcard. Other records of its name stay.
 /// A failure keeps the order, because the CA has checked nothing yet. Teams see its reason.
@@ -24,12 +27,11 @@ pub(super) async fn change(acme: &Acme, host: &str, value: &str, change: Change)
             sent.unwrap_or_else(|_| Err("it does not answer".into())).map_err(failure)
         }
         Provider::Call(url, login) => {
-            let mut authorities = machine_roots().clone();
-            authorities.extend(acme.authorities.as_deref().and_then(roots).into_iter().flat_map(|own| own.roots));
+            let authorities = http::machine_roots_with(acme.authorities.as_deref().unwrap_or_default());
             let action = if change == Change::Add { "present" } else { "cleanup" };
             let mut target = url.clone();
             target.set_path(&format!("{}/{action}", url.path().trim_end_matches('/')));
-            let mut request = http_client(url, authorities).map_err(Failure::passing)?.post(target);
+            let mut request = http::client(url, authorities).map_err(Failure::passing)?.post(target);
             if let Some(login) = login {
                 request = request.basic_auth(&login.user, Some(&login.password));
             }

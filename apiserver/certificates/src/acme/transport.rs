@@ -1,19 +1,17 @@
 //! Sends signed requests to a CA (RFC 8555, section 6), and limits the size and the time of its answers.
 
-use std::{error::Error, net::Ipv4Addr, sync::Arc, time::Duration};
+use std::error::Error;
 
 use base64::{Engine, prelude::BASE64_URL_SAFE_NO_PAD};
 use reqwest::{
     Method, StatusCode, Url,
-    header::{CONTENT_TYPE, HeaderMap, RETRY_AFTER},
-    redirect::Policy,
+    header::{CONTENT_TYPE, HeaderMap},
 };
 use ring::{
     digest::{SHA256, digest},
     rand::SystemRandom,
     signature::{ECDSA_P256_SHA256_FIXED_SIGNING, EcdsaKeyPair, KeyPair},
 };
-use rustls::{ClientConfig, RootCertStore};
 use serde::de::DeserializeOwned;
 use serde_json::{Value as Json, json};
 
@@ -23,11 +21,11 @@ use super::{
 };
 use crate::{
     credentials::ExternalAccount,
+    http,
     leaf::DAY,
     settings::{Acme, machine_roots, roots},
 };
 
-pub(super) const REQUEST_TIMEOUT: Duration = Duration::from_secs(30);
 /// The largest answer. A chain of certificates has about 5 KiB.
 const ANSWER_BYTES: usize = 64 << 10;
 /// The longest URL. That of an order is stored.
@@ -64,23 +62,6 @@ pub(super) struct Session<'a> {
     pub nonce: Option<String>,
 }
 
-/// An HTTP client for the server of `url`. It follows no redirect.
-pub(super) fn http_client(url: &Url, roots: RootCertStore) -> Result<reqwest::Client, Box<dyn Error>> {
-    let tls = ClientConfig::builder_with_provider(Arc::new(rustls::crypto::ring::default_provider()))
-        .with_safe_default_protocol_versions()?
-        .with_root_certificates(roots)
-        .with_no_client_auth();
-    let http = reqwest::Client::builder()
-        .tls_backend_preconfigured(tls)
-        .redirect(Policy::none())
-        .timeout(REQUEST_TIMEOUT)
-        .user_agent(concat!("minipod/", env!("CARGO_PKG_VERSION")));
-    // A proxy cannot reach this machine's loopback, and would see the password in a request without TLS.
-    let host = url.host_str().unwrap_or_default();
-    let is_local = matches!(host, "localhost" | "[::1]") || host.parse().is_ok_and(|ip: Ipv4Addr| ip.is_loopback());
-    Ok(if is_local || url.scheme() == "http" { http.no_proxy() } else { http }.build()?)
-}
-
 impl Transport {
     /// `key` is PKCS #8.
     pub fn new(settings: &Acme, key: &[u8]) -> Result<Transport, Box<dyn Error>> {
@@ -89,7 +70,7 @@ impl Transport {
             None => machine_roots().clone(),
         };
         let directory = Url::parse(&settings.directory)?;
-        let http = http_client(&directory, roots)?;
+        let http = http::client(&directory, roots).map_err(|error| error.to_string())?;
         let key = EcdsaKeyPair::from_pkcs8(&ECDSA_P256_SHA256_FIXED_SIGNING, key, &SystemRandom::new());
         Ok(Transport { http, directory, key: key.map_err(|error| error.to_string())? })
     }
@@ -147,9 +128,7 @@ fn no_answer(error: reqwest::Error) -> Failure {
 
 /// The failure for a request to `server` that got no answer. It does not show the URL.
 pub(super) fn unreachable(server: &str, error: reqwest::Error) -> Failure {
-    let first: &dyn Error = &error.without_url();
-    let cause = std::iter::successors(Some(first), |error| (*error).source()).last().unwrap_or(first);
-    Failure::passing(format!("the API server cannot reach {server}: {cause}"))
+    Failure::passing(format!("the API server cannot reach {server}: {}", http::cause_of(error)))
 }
 
 impl Session<'_> {
@@ -203,12 +182,7 @@ impl Answer {
 
     /// The seconds of the header `Retry-After`; 0 without a valid one.
     pub fn demanded_pause(&self) -> i64 {
-        let text = self.header(RETRY_AFTER.as_str()).unwrap_or_default();
-        // The CA's own time counts, because our clock may be wrong.
-        let sent = self.header("date").and_then(|date| httpdate::parse_http_date(&date).ok());
-        let sent = sent.unwrap_or_else(minipod_clock::now);
-        let until_date = || httpdate::parse_http_date(&text).ok()?.duration_since(sent).ok();
-        let seconds = text.parse().ok().or_else(|| Some(until_date()?.as_secs() + 1)).unwrap_or(0_u64);
+        let seconds = http::demanded_pause_seconds(&self.headers);
         i64::try_from(seconds).unwrap_or(i64::MAX).min(MAX_DEMANDED_PAUSE)
     }
 

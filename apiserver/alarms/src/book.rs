@@ -1,0 +1,155 @@
+//! The alarms of one target: which have begun or ended, and when the next message is due.
+//!
+//! The alarms are stored in the target's status. The timers are only in memory, so a new sender begins them again. All
+//! waits are multiples of the target's `groupSeconds`, which this file calls the *unit*.
+
+use std::{
+    collections::{BTreeMap, HashMap, HashSet},
+    time::Duration,
+};
+
+use minipod_proto::alarms::Alarm;
+
+use crate::{Findings, Moment};
+
+/// A problem counts as ended when it has been out of the list for so many units.
+const END_UNITS: u32 = 6;
+/// A problem that comes back within so many units after its end is *flapping*. It must then stay away as long.
+const FLAP_UNITS: u32 = 180;
+/// The units between two messages about one kind of problem, after one, two and more such messages.
+const PAUSE_UNITS: [u32; 5] = [3, 9, 27, 81, 90];
+/// A message counts for these pauses for so many units.
+const PAUSE_MEMORY_UNITS: u32 = 360;
+/// The most alarms of one kind that have a name. One more alarm stands for the further ones. The limit is for each
+/// kind, so that a thousand crashing pods cannot hide a lost node.
+pub(crate) const NAMED_ALARMS: usize = 30;
+/// The most ids in the alarm for the further ones. A problem beyond them is announced when there is room.
+const FURTHER_IDS: usize = 2_000;
+
+#[derive(Debug, Default)]
+pub(crate) struct AlarmBook {
+    pub alarms: Vec<Alarm>,
+    /// By id: since when a problem has been out of a certain list.
+    absent: HashMap<String, Moment>,
+    /// By id: when a named alarm ended. An entry stays for [`FLAP_UNITS`].
+    ended: HashMap<String, Duration>,
+    /// By kind: since when there is something to tell.
+    news: BTreeMap<String, Duration>,
+    /// The kinds in the messages of the last [`PAUSE_MEMORY_UNITS`], the oldest first.
+    told: Vec<(String, Duration)>,
+}
+
+impl AlarmBook {
+    pub fn new(alarms: Vec<Alarm>) -> AlarmBook {
+        AlarmBook { alarms, ..AlarmBook::default() }
+    }
+
+    /// Forgets for how long problems have been absent, because the list was not followed meanwhile.
+    pub fn look_away(&mut self) {
+        self.absent.clear();
+    }
+
+    /// Begins and ends alarms.
+    pub fn observe(&mut self, findings: &Findings, now: Moment, unit: Duration) {
+        let age = |then: Duration| now.running.saturating_sub(then);
+        self.ended.retain(|_, at| age(*at) < unit * FLAP_UNITS);
+        self.told.retain(|(_, at)| age(*at) < unit * PAUSE_MEMORY_UNITS);
+        self.begin(findings, now);
+        self.end(findings, now, unit);
+        let kinds = self.alarms.iter().filter(|alarm| alarm.is_news()).map(|alarm| &alarm.kind);
+        self.news = kinds.map(|kind| (kind.clone(), self.news.get(kind).copied().unwrap_or(now.running))).collect();
+    }
+
+    /// Drops the other alarms without a message.
+    pub fn retain(&mut self, keeps: impl Fn(&Alarm) -> bool) {
+        self.alarms.retain(keeps);
+        self.news.retain(|kind, _| self.alarms.iter().any(|alarm| alarm.kind == *kind && alarm.is_news()));
+    }
+
+    fn begin(&mut self, findings: &Findings, now: Moment) {
+        let open = self.alarms.iter().filter(|alarm| alarm.ended_at.is_none());
+        let mut known: HashSet<&String> = open.flat_map(|alarm| alarm.further.iter().chain([&alarm.id])).collect();
+        let new: Vec<&Alarm> = findings.wanted.iter().filter(|alarm| known.insert(&alarm.id)).collect();
+        for alarm in new {
+            if let Some(ended) = self.alarms.iter_mut().find(|known| known.id == alarm.id) {
+                // The receiver may have heard of the end without a record of that. So it hears of the beginning again.
+                (ended.ended_at, ended.announced, ended.flapping) = (None, false, true);
+                continue;
+            }
+            let named = self.alarms.iter().filter(|known| known.kind == alarm.kind && !known.id.is_empty()).count();
+            if named < NAMED_ALARMS {
+                let (since, flapping) = (alarm.since.or(Some(now.wall)), self.ended.contains_key(&alarm.id));
+                self.alarms.push(Alarm { since, flapping, ..alarm.clone() });
+            } else {
+                self.add_further(alarm, now);
+            }
+        }
+    }
+
+    fn add_further(&mut self, alarm: &Alarm, now: Moment) {
+        let found = self.alarms.iter().position(|known| known.kind == alarm.kind && known.id.is_empty());
+        let index = found.unwrap_or_else(|| {
+            self.alarms.push(Alarm {
+                kind: alarm.kind.clone(),
+                severity: alarm.severity.clone(),
+                object: "further objects".to_owned(),
+                since: alarm.since.or(Some(now.wall)),
+                command: crate::format::LIST_COMMAND.to_owned(),
+                ..Alarm::default()
+            });
+            self.alarms.len() - 1
+        });
+        let rest = &mut self.alarms[index];
+        if rest.further.len() < FURTHER_IDS {
+            rest.further.push(alarm.id.clone());
+            (rest.announced, rest.ended_at) = (false, None);
+            let least = if rest.further.len() == FURTHER_IDS { "at least " } else { "" };
+            rest.cause = format!("the number of further problems of this kind is {least}{}", rest.further.len());
+        }
+    }
+
+    fn end(&mut self, findings: &Findings, now: Moment, unit: Duration) {
+        let before = std::mem::take(&mut self.absent);
+        if !findings.is_certain {
+            return;
+        }
+        for alarm in self.alarms.iter_mut().filter(|alarm| alarm.ended_at.is_none()) {
+            let hold = unit * if alarm.flapping { FLAP_UNITS } else { END_UNITS };
+            let mut end_of = |id: &String| {
+                let since = (!findings.lasting.contains(id)).then(|| before.get(id).copied().unwrap_or(now))?;
+                let has_ended = now.running.saturating_sub(since.running) >= hold;
+                self.absent.extend((!has_ended).then(|| (id.clone(), since)));
+                has_ended.then_some(since.wall)
+            };
+            if alarm.id.is_empty() {
+                alarm.further.retain(|id| end_of(id).is_none());
+                alarm.ended_at = alarm.further.is_empty().then_some(now.wall);
+            } else {
+                alarm.ended_at = end_of(&alarm.id);
+                self.ended.extend(alarm.ended_at.map(|_| (alarm.id.clone(), now.running)));
+            }
+        }
+    }
+
+    /// When the next message is due. `None` if there is nothing to tell.
+    pub fn due(&self, unit: Duration) -> Option<Duration> {
+        let of_kind = |(kind, since): (&String, &Duration)| {
+            let last = self.told.iter().filter(|(told, _)| told == kind).enumerate().last();
+            let pause_end = last.map(|(index, (_, at))| *at + unit * PAUSE_UNITS[index.min(PAUSE_UNITS.len() - 1)]);
+            (*since + unit).max(pause_end.unwrap_or_default())
+        };
+        self.news.iter().map(of_kind).min()
+    }
+
+    /// Whether a problem is absent, and has not ended yet.
+    pub fn awaits_end(&self) -> bool {
+        !self.absent.is_empty()
+    }
+
+    /// Records that the receiver has taken a message with all alarms.
+    pub fn mark_told(&mut self, now: Duration) {
+        self.told.extend(std::mem::take(&mut self.news).into_keys().map(|kind| (kind, now)));
+        self.alarms.retain(|alarm| alarm.ended_at.is_none());
+        self.alarms.iter_mut().for_each(|alarm| alarm.announced = true);
+    }
+}

@@ -1,0 +1,348 @@
+//! Decides the next step of one API server for one target.
+//!
+//! Only the target's *sender* stores alarms and sends them. It stores a message's alarms before it sends the message,
+//! and marks them as announced afterwards. So a new sender loses no message, and repeats at most one.
+//!
+//! A server without its store cannot know whether it is the sender. It tells only that it has no store, from memory.
+
+use std::time::Duration;
+
+use minipod_proto::alarms::{
+    Alarm, AlarmFormat, AlarmTarget, AlarmTargetSpec, AlarmTargetStatus, DEFAULT_GROUP_SECONDS,
+    DEFAULT_HEARTBEAT_SECONDS,
+};
+
+use crate::{AlarmMessage, DeliveryFailure, Findings, Moment, book::AlarmBook, findings::CRITICAL};
+
+/// The longest wait between two steps. Nothing announces a new Secret, the loss of the store, or the sender's end.
+const LONGEST_WAIT: Duration = Duration::from_secs(5);
+/// The longest wait after a failed delivery, in units of `groupSeconds`.
+const RETRY_UNITS: u32 = 30;
+/// The longest `Retry-After` that counts.
+const LONGEST_DEMANDED_PAUSE: Duration = Duration::from_secs(3_600);
+/// A server tells of the loss of its store after so many units. An election or a restart takes less.
+const OUTAGE_UNITS: u32 = 6;
+/// The kind of that alarm. The list of problems has this kind too.
+const STORE_DOWN: &str = "StoreDown";
+/// No server can write its summary into a full store. The sender then counts as alive for this long.
+const SILENT_SENDER: Duration = Duration::from_secs(600);
+
+/// The facts for one step.
+#[derive(Clone, Copy)]
+pub struct CourierSight<'a> {
+    /// The present time.
+    pub now: Moment,
+    /// The target, as the cache has it.
+    pub target: &'a AlarmTarget,
+    /// The problems.
+    pub findings: &'a Findings,
+    /// The revision of the target's Secret, or why the Secret is of no use.
+    pub secret: Result<i64, &'a str>,
+    /// Whether the cache has lost the store.
+    pub lacks_store: bool,
+    /// Whether the store refuses new objects.
+    pub lacks_room: bool,
+    /// The age of the summary of the server that the target names as its sender; `None` if there is no summary.
+    pub sender_summary: Option<Duration>,
+    /// The same for this server. The servers of a cluster without nodes write no summaries.
+    pub own_summary: Option<Duration>,
+}
+
+/// The thing to do next.
+#[derive(Debug, Clone, PartialEq)]
+pub enum CourierStep {
+    /// Wait this long, or until the list of problems or the target changes.
+    Wait(Duration),
+    /// Read the target from the store. If [`Courier::may_replace`] allows it, store this status unless it is there
+    /// already. Then call [`Courier::saved`].
+    Save(AlarmTargetStatus),
+    /// Send the message, and call [`Courier::delivered`].
+    Send(AlarmMessage),
+}
+
+/// The result of [`CourierStep::Save`].
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum SaveOutcome {
+    /// The store has the status.
+    Stored,
+    /// Another server has written the status, or the target is gone.
+    Overtaken,
+    /// The read has succeeded and the write has failed, as in a full store.
+    Unwritten,
+    /// The read has failed.
+    Unreachable,
+}
+
+/// The pause after failed deliveries.
+#[derive(Debug, Default)]
+struct Retry {
+    failures: u32,
+    not_before: Duration,
+}
+
+/// The step whose result the courier awaits, or that follows from the last result.
+#[derive(Debug, Default)]
+enum Stage {
+    #[default]
+    Idle,
+    Saving {
+        status: AlarmTargetStatus,
+        then_sends: bool,
+    },
+    Confirmed,
+    Sending {
+        begun: Duration,
+    },
+    SendingOutage,
+}
+
+/// The state of one API server for one target.
+#[derive(Debug)]
+pub struct Courier {
+    id: String,
+    /// The server's address, for the alarm about its store.
+    address: String,
+    /// A sender counts as gone when it has written nothing for this long.
+    grace: Duration,
+    stage: Stage,
+    /// The status that this server has read or written last.
+    stored: AlarmTargetStatus,
+    /// The present results of deliveries. The present alarms are in `book`.
+    status: AlarmTargetStatus,
+    book: AlarmBook,
+    /// The spec and the Secret's revision at the last step. A change ends the pause after a failure.
+    settings: (AlarmTargetSpec, Option<i64>),
+    retry: Retry,
+    /// No other server's place is taken before this time.
+    defers_until: Duration,
+    /// Changes wait for this time, so that a flood of problems needs few writes.
+    next_save: Duration,
+    next_heartbeat: Duration,
+    is_unreachable: bool,
+    lacks_store_since: Option<Moment>,
+    outage: AlarmBook,
+}
+
+impl Courier {
+    /// `id` is the id of this API server's process.
+    #[must_use]
+    pub fn new(id: &str, address: &str, grace: Duration, target: &AlarmTarget, now: Moment) -> Courier {
+        let mut courier = Courier {
+            id: id.to_owned(),
+            address: address.to_owned(),
+            grace,
+            stage: Stage::Idle,
+            stored: AlarmTargetStatus::default(),
+            status: AlarmTargetStatus::default(),
+            book: AlarmBook::default(),
+            settings: (target.spec.clone(), None),
+            retry: Retry::default(),
+            defers_until: Duration::ZERO,
+            next_save: Duration::ZERO,
+            next_heartbeat: Duration::ZERO,
+            is_unreachable: false,
+            lacks_store_since: None,
+            outage: AlarmBook::default(),
+        };
+        courier.adopt(&target.status, now);
+        courier
+    }
+
+    /// Whether this server may write over a stored status. If the status names this server, the memory is newer.
+    #[must_use]
+    pub fn may_replace(&self, status: &AlarmTargetStatus) -> bool {
+        status.sender == self.id || *status == self.stored
+    }
+
+    fn adopt(&mut self, status: &AlarmTargetStatus, now: Moment) {
+        self.stored = status.clone();
+        self.status = status.clone();
+        self.book = AlarmBook::new(std::mem::take(&mut self.status.alarms));
+        self.defers_until = now.running + self.grace;
+    }
+
+    fn unit(&self) -> Duration {
+        Duration::from_secs(self.settings.0.group_seconds.unwrap_or(DEFAULT_GROUP_SECONDS).max(1).into())
+    }
+
+    /// The time between two calls; `None` for a target that gets messages.
+    fn heartbeat(&self) -> Option<Duration> {
+        let spec = &self.settings.0;
+        let seconds = spec.heartbeat_seconds.unwrap_or(DEFAULT_HEARTBEAT_SECONDS).max(1);
+        (spec.format == AlarmFormat::Heartbeat).then_some(Duration::from_secs(seconds.into()))
+    }
+
+    /// Decides the next step.
+    pub fn next(&mut self, sight: &CourierSight<'_>) -> CourierStep {
+        let CourierSight { now, target, findings, .. } = *sight;
+        // The message must have exactly the stored alarms, so nothing is observed between the two steps.
+        if let Stage::Confirmed = std::mem::take(&mut self.stage) {
+            self.stage = Stage::Sending { begun: now.running };
+            return CourierStep::Send(AlarmMessage::of_problems(target, &self.book.alarms, findings));
+        }
+        if !self.may_replace(&target.status) {
+            self.adopt(&target.status, now);
+        } else if target.status.sender == self.id && self.stored.sender != self.id {
+            // A write that seemed to fail has made this server the sender.
+            self.stored = target.status.clone();
+        }
+        if self.settings.0 != target.spec || self.settings.1 != sight.secret.ok() {
+            self.settings = (target.spec.clone(), sight.secret.ok());
+            (self.retry, self.next_heartbeat) = (Retry::default(), now.running);
+        }
+        let outage_due = self.follow_outage(sight);
+        if outage_due.is_some_and(|due| due <= now.running) {
+            self.stage = Stage::SendingOutage;
+            return CourierStep::Send(AlarmMessage::apart(target, self.outage.alarms.clone()));
+        }
+        let is_sender = self.lacks_store_since.is_none() && !self.has_other_sender(sight);
+        let send_at = if is_sender { self.follow_problems(sight) } else { None };
+        if !is_sender {
+            self.book.look_away();
+        }
+        let status = self.wanted_status(sight, is_sender);
+        let save_at = ((status != self.stored || self.is_unreachable) && !sight.lacks_store).then_some(self.next_save);
+        let then_sends = send_at.is_some_and(|at| at <= now.running);
+        if then_sends || save_at.is_some_and(|at| at <= now.running) {
+            self.stage = Stage::Saving { status: status.clone(), then_sends };
+            return CourierStep::Save(status);
+        }
+        let has_timer = self.book.awaits_end() || self.outage.awaits_end() || self.lacks_store_since.is_some();
+        let longest = if has_timer { LONGEST_WAIT.min(self.unit()) } else { LONGEST_WAIT };
+        let times = [outage_due, send_at, save_at].into_iter().flatten();
+        CourierStep::Wait(times.map(|at| at.saturating_sub(now.running)).fold(longest, Duration::min))
+    }
+
+    fn wanted_status(&self, sight: &CourierSight<'_>, is_sender: bool) -> AlarmTargetStatus {
+        if !is_sender && self.stored.sender != self.id {
+            return self.stored.clone();
+        }
+        let (sender, alarms) = (self.stored.sender.clone(), self.book.alarms.clone());
+        let status = AlarmTargetStatus { sender, alarms, ..self.status.clone() };
+        // Without summaries, the servers would take an idle target from each other again and again.
+        let claims = status != self.stored || sight.own_summary.is_some() || self.book.due(self.unit()).is_some();
+        if claims { AlarmTargetStatus { sender: self.id.clone(), ..status } } else { status }
+    }
+
+    fn has_other_sender(&self, sight: &CourierSight<'_>) -> bool {
+        let sender = &self.stored.sender;
+        let lags = |age: Duration| age.saturating_sub(sight.own_summary.unwrap_or_default()) > self.grace;
+        let is_alive = sight.sender_summary.is_some_and(|age| age < SILENT_SENDER.max(self.grace) && !lags(age));
+        !sender.is_empty() && *sender != self.id && (is_alive || sight.now.running < self.defers_until)
+    }
+
+    /// Returns when the next message about this server's store is due.
+    fn follow_outage(&mut self, sight: &CourierSight<'_>) -> Option<Duration> {
+        let (now, unit) = (sight.now, self.unit());
+        let lacks_store = sight.lacks_store || self.is_unreachable;
+        self.lacks_store_since = lacks_store.then(|| self.lacks_store_since.unwrap_or(now));
+        if lacks_store {
+            // The sender needs a moment after the store's return to write its summary.
+            self.defers_until = now.running + self.grace;
+        }
+        if self.heartbeat().is_some() || !sight.target.spec.namespaces.is_empty() {
+            return None;
+        }
+        let has_begun = !self.outage.alarms.is_empty();
+        let lasts = |since: &Moment| has_begun || now.running.saturating_sub(since.running) >= unit * OUTAGE_UNITS;
+        let alarm = self.lacks_store_since.filter(lasts).map(|since| {
+            let listed = sight.findings.wanted.iter().find(|alarm| alarm.kind == STORE_DOWN);
+            let (cause, command) = match listed {
+                Some(listed) => (listed.cause.as_str(), listed.command.as_str()),
+                None => {
+                    ("this API server cannot reach the store, or the store has no majority", "minictl store status")
+                }
+            };
+            Alarm {
+                id: self.id.clone(),
+                kind: STORE_DOWN.to_owned(),
+                severity: CRITICAL.to_owned(),
+                object: format!("apiserver/{}", self.address),
+                since: Some(since.wall),
+                cause: cause.to_owned(),
+                command: command.to_owned(),
+                ..Alarm::default()
+            }
+        });
+        self.outage.observe(&Findings::of(alarm), now, unit);
+        self.outage.due(unit).filter(|_| sight.secret.is_ok()).map(|due| due.max(self.retry.not_before))
+    }
+
+    /// Returns when the next message or heartbeat is due.
+    fn follow_problems(&mut self, sight: &CourierSight<'_>) -> Option<Duration> {
+        let (now, unit, namespaces) = (sight.now, self.unit(), &sight.target.spec.namespaces);
+        let due = if self.heartbeat().is_some() {
+            self.book = AlarmBook::default();
+            (!sight.lacks_room).then_some(self.next_heartbeat)
+        } else {
+            self.book.observe(sight.findings, now, unit);
+            // The list may still have the loss of the store, of which this server has told already.
+            let has_told_outage = !self.outage.alarms.is_empty();
+            let is_repeated = |alarm: &Alarm| has_told_outage && alarm.kind == STORE_DOWN && !alarm.announced;
+            let is_covered =
+                |alarm: &Alarm| namespaces.is_empty() || alarm.id.is_empty() || namespaces.contains(&alarm.namespace);
+            self.book.retain(|alarm| is_covered(alarm) && !is_repeated(alarm));
+            self.book.due(unit)
+        };
+        match sight.secret {
+            Err(fault) => self.note_failure(fault, now),
+            Ok(_) if due.is_none() => self.clear_failure(),
+            Ok(_) => {}
+        }
+        due.filter(|_| sight.secret.is_ok()).map(|due| due.max(self.retry.not_before))
+    }
+
+    fn note_failure(&mut self, reason: &str, now: Moment) {
+        self.status.failing_since.get_or_insert(now.wall);
+        reason.clone_into(&mut self.status.failure);
+    }
+
+    fn clear_failure(&mut self) {
+        (self.status.failing_since, self.status.failure) = (None, String::new());
+    }
+
+    /// Takes the result of [`CourierStep::Save`].
+    pub fn saved(&mut self, outcome: SaveOutcome, now: Moment) {
+        let Stage::Saving { status, then_sends } = std::mem::take(&mut self.stage) else { return };
+        self.is_unreachable = outcome == SaveOutcome::Unreachable;
+        self.next_save = now.running + self.unit();
+        match outcome {
+            SaveOutcome::Stored => self.stored = status,
+            // A full store must not silence the alarms. The memory then keeps them from being repeated.
+            SaveOutcome::Unwritten => {}
+            SaveOutcome::Overtaken | SaveOutcome::Unreachable => {
+                // The cache may need a moment to show the other server's write.
+                self.retry.not_before = self.retry.not_before.max(now.running + Duration::from_secs(1));
+                return;
+            }
+        }
+        if then_sends {
+            self.stage = Stage::Confirmed;
+        }
+    }
+
+    /// Takes the result of [`CourierStep::Send`].
+    pub fn delivered(&mut self, failure: Option<&DeliveryFailure>, now: Moment) {
+        let (unit, heartbeat) = (self.unit(), self.heartbeat());
+        self.retry = failure.map_or_else(Retry::default, |failure| {
+            let pause = unit * 2_u32.saturating_pow(self.retry.failures).min(RETRY_UNITS);
+            let pause = pause.min(heartbeat.unwrap_or(pause)).max(failure.demanded_pause.min(LONGEST_DEMANDED_PAUSE));
+            Retry { failures: self.retry.failures.saturating_add(1), not_before: now.running + pause }
+        });
+        match (std::mem::take(&mut self.stage), failure) {
+            (Stage::SendingOutage, None) => self.outage.mark_told(now.running),
+            (Stage::Sending { .. }, Some(failure)) => self.note_failure(&failure.reason, now),
+            (Stage::Sending { begun }, None) => {
+                // A heartbeat that goes on working changes nothing, so that the store rests.
+                if heartbeat.is_none() || self.status.failing_since.is_some() || self.status.delivered_at.is_none() {
+                    self.status.delivered_at = Some(now.wall);
+                }
+                self.clear_failure();
+                self.book.mark_told(now.running);
+                self.next_heartbeat = begun + heartbeat.unwrap_or_default();
+            }
+            _ => {}
+        }
+        self.next_save = now.running;
+    }
+}

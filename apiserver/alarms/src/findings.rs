@@ -1,0 +1,114 @@
+//! Selects the problems that one target hears of.
+
+use std::collections::{HashMap, HashSet};
+
+use minipod_proto::{
+    Kind,
+    alarms::{Alarm, AlarmTarget, MinSeverity},
+    v1::{Problem, Time},
+};
+
+use crate::{clipped, fnv};
+
+pub(crate) const CRITICAL: &str = "critical";
+/// The most bytes of a cause and of a command. They bound the size of a target's status.
+const TEXT_BYTES: usize = 600;
+
+/// The list of all problems.
+#[derive(Clone, Copy)]
+pub struct FoundList<'a> {
+    /// The most severe first.
+    pub problems: &'a [Problem],
+    /// The ids of problems that are not in the list, and may last all the same.
+    pub undecided: &'a [String],
+    /// Whether all other problems have ended.
+    pub is_certain: bool,
+    /// A problem as the team of a namespace sees it, if it concerns that team.
+    pub in_namespace: fn(&Problem, &str) -> Option<Problem>,
+}
+
+/// A container whose log may show the cause of a problem.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct LogSource {
+    /// `NAMESPACE/NAME`.
+    pub pod: String,
+    /// The container's name.
+    pub container: String,
+}
+
+/// The list of problems for one target. The default is a list that is not known yet.
+#[derive(Debug, Default)]
+pub struct Findings {
+    /// The problems that the target wants, each as a new alarm.
+    pub(crate) wanted: Vec<Alarm>,
+    /// The ids of all alarms that have not ended. An alarm does not end because its problem has become less severe.
+    pub(crate) lasting: HashSet<String>,
+    pub(crate) is_certain: bool,
+    /// By the id of the alarm. Empty unless the target asks for logs.
+    pub(crate) logs: HashMap<String, LogSource>,
+}
+
+impl Findings {
+    /// Selects from the whole list.
+    #[must_use]
+    pub fn new(target: &AlarmTarget, list: FoundList<'_>) -> Findings {
+        let mut findings = Findings { is_certain: list.is_certain, ..Findings::default() };
+        let namespaces = &target.spec.namespaces;
+        for id in list.undecided {
+            findings.lasting.insert(alarm_id(id, ""));
+            findings.lasting.extend(namespaces.iter().map(|namespace| alarm_id(id, namespace)));
+        }
+        for problem in list.problems {
+            findings.lasting.insert(alarm_id(&problem.id, ""));
+            findings.lasting.extend(problem.affected_pods.keys().map(|namespace| alarm_id(&problem.id, namespace)));
+            // A target can only hear of its own failure when the failure is over.
+            if problem.object_kind == Kind::AlarmTarget.name() && problem.name == target.metadata.name {
+                continue;
+            }
+            if namespaces.is_empty() || namespaces.contains(&problem.namespace) {
+                findings.add(target, alarm_id(&problem.id, ""), problem);
+            } else if problem.namespace.is_empty() {
+                for namespace in namespaces {
+                    if let Some(seen) = (list.in_namespace)(problem, namespace) {
+                        findings.add(target, alarm_id(&problem.id, namespace), &seen);
+                    }
+                }
+            }
+        }
+        findings
+    }
+
+    /// A certain list with this one alarm, or with none.
+    pub(crate) fn of(alarm: Option<Alarm>) -> Findings {
+        let lasting = alarm.iter().map(|alarm| alarm.id.clone()).collect();
+        Findings { wanted: Vec::from_iter(alarm), lasting, is_certain: true, logs: HashMap::new() }
+    }
+
+    fn add(&mut self, target: &AlarmTarget, id: String, problem: &Problem) {
+        self.lasting.insert(id.clone());
+        if target.spec.min_severity == MinSeverity::Critical && problem.severity != CRITICAL {
+            return;
+        }
+        if target.spec.with_logs && !problem.pod.is_empty() && !problem.container.is_empty() {
+            let pod = format!("{}/{}", problem.namespace, problem.pod);
+            self.logs.insert(id.clone(), LogSource { pod, container: problem.container.clone() });
+        }
+        let kind = problem.object_kind.to_lowercase();
+        self.wanted.push(Alarm {
+            id,
+            kind: problem.kind.clone(),
+            severity: problem.severity.clone(),
+            namespace: problem.namespace.clone(),
+            object: if problem.name.is_empty() { kind } else { format!("{kind}/{}", problem.name) },
+            since: problem.since.map(|since| Time::from_unix(since.seconds, 0)),
+            cause: clipped(&problem.cause, TEXT_BYTES),
+            command: clipped(&problem.command, TEXT_BYTES),
+            ..Alarm::default()
+        });
+    }
+}
+
+/// `team` is the namespace for which a problem of the whole cluster is told, and otherwise empty.
+fn alarm_id(problem_id: &str, team: &str) -> String {
+    format!("{:016x}", fnv(problem_id.bytes().chain([0]).chain(team.bytes())))
+}

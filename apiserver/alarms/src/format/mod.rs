@@ -1,0 +1,159 @@
+//! Turns a message into the request of a format.
+
+mod alertmanager;
+mod text;
+
+use std::collections::BTreeMap;
+
+use base64::{Engine, prelude::BASE64_STANDARD};
+use minipod_component_base::log_line;
+use minipod_proto::{
+    alarms::{Alarm, AlarmFormat, AlarmTarget},
+    v1::Time,
+};
+use serde_json::json;
+
+use crate::{Findings, LogSource, clipped, findings::CRITICAL};
+
+/// The command that shows the problems that a message leaves out.
+pub(crate) const LIST_COMMAND: &str = "minictl problems";
+/// The most containers whose logs one message has, and the lines and bytes of each.
+const LOGS: usize = 3;
+const LOG_LINES: usize = 5;
+const LOG_LINE_BYTES: usize = 160;
+/// ntfy turns a body of 4,096 bytes or more into an attachment.
+const NTFY_BYTES: usize = 4_000;
+/// Slack advises at most 4,000 characters. Some other receivers of its format refuse more than 2,000.
+const SLACK_BYTES: usize = 2_000;
+
+/// A message for one target.
+#[derive(Debug, Clone, PartialEq)]
+pub struct AlarmMessage {
+    format: AlarmFormat,
+    cluster: String,
+    target: String,
+    /// The news, and the other open alarms.
+    pub(crate) alarms: Vec<Alarm>,
+    /// Whether the message lacks the cluster's other alarms. Its end must then not close them at the receiver.
+    is_apart: bool,
+    /// The logs that the message should have, each with the id of its alarm.
+    pub wanted_logs: Vec<(String, LogSource)>,
+    logs: BTreeMap<String, Vec<String>>,
+}
+
+/// An HTTP request without its URL.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct AlarmRequest {
+    /// The values are ASCII.
+    pub headers: Vec<(&'static str, String)>,
+    /// The body of a POST; `None` for a GET.
+    pub body: Option<String>,
+}
+
+impl AlarmMessage {
+    pub(crate) fn apart(target: &AlarmTarget, alarms: Vec<Alarm>) -> AlarmMessage {
+        AlarmMessage {
+            format: target.spec.format,
+            cluster: target.spec.cluster_name.clone(),
+            target: target.metadata.name.clone(),
+            alarms,
+            is_apart: true,
+            wanted_logs: Vec::new(),
+            logs: BTreeMap::new(),
+        }
+    }
+
+    pub(crate) fn of_problems(target: &AlarmTarget, alarms: &[Alarm], findings: &Findings) -> AlarmMessage {
+        let new = alarms.iter().filter(|alarm| !alarm.announced && target.spec.with_logs);
+        let logs = new.filter_map(|alarm| Some((alarm.id.clone(), findings.logs.get(&alarm.id)?.clone())));
+        let wanted_logs = logs.take(LOGS).collect();
+        AlarmMessage { is_apart: false, wanted_logs, ..AlarmMessage::apart(target, alarms.to_vec()) }
+    }
+
+    /// The message of `minictl alarms test`.
+    #[must_use]
+    pub fn test(target: &AlarmTarget, now: Time) -> AlarmMessage {
+        let alarm = Alarm {
+            id: "test".to_owned(),
+            kind: text::TEST_KIND.to_owned(),
+            severity: "info".to_owned(),
+            object: format!("alarmtarget/{}", target.metadata.name),
+            since: Some(now),
+            cause: "this is a test, and the cluster's alarms will arrive here".to_owned(),
+            command: LIST_COMMAND.to_owned(),
+            ..Alarm::default()
+        };
+        AlarmMessage::apart(target, vec![alarm])
+    }
+
+    /// Adds the end of one of the [wanted logs](AlarmMessage::wanted_logs).
+    pub fn add_log(&mut self, alarm_id: &str, log: &[u8]) {
+        let log = String::from_utf8_lossy(log);
+        let last = log.lines().rev().filter(|line| !line.trim().is_empty()).take(LOG_LINES);
+        let shown = |line: &str| clipped(&log_line::escape(&line.replace('\t', "  ")), LOG_LINE_BYTES);
+        let mut lines: Vec<String> = last.map(shown).collect();
+        lines.reverse();
+        self.logs.extend((!lines.is_empty()).then(|| (alarm_id.to_owned(), lines)));
+    }
+
+    /// The request in the target's format.
+    #[must_use]
+    pub fn request(&self) -> AlarmRequest {
+        let of_json =
+            |body| AlarmRequest { headers: vec![("content-type", "application/json".to_owned())], body: Some(body) };
+        match self.format {
+            AlarmFormat::Alertmanager => of_json(alertmanager::body(self)),
+            AlarmFormat::Slack => of_json(self.slack_body()),
+            AlarmFormat::Ntfy => self.ntfy_request(),
+            // Older releases of Uptime Kuma take only GET.
+            AlarmFormat::Heartbeat => AlarmRequest { headers: Vec::new(), body: None },
+        }
+    }
+
+    fn slack_body(&self) -> String {
+        let title = clipped(&slack_escape(&text::title(self)), SLACK_BYTES / 4);
+        let text = format!("{title}\n\n{}", text::body(self, SLACK_BYTES - title.len() - 2, slack_escape));
+        let body = json!({
+            "text": text, "mrkdwn": false, "parse": "none", "link_names": false, "unfurl_links": false,
+            "unfurl_media": false,
+        });
+        body.to_string()
+    }
+
+    fn ntfy_request(&self) -> AlarmRequest {
+        let title = text::title(self);
+        // A header cannot have other characters than ASCII. ntfy decodes the form of RFC 2047, also a user's own.
+        let title = match title.is_ascii() && !title.contains("=?") {
+            true => title,
+            false => format!("=?UTF-8?B?{}?=", BASE64_STANDARD.encode(title)),
+        };
+        let mut begun = self.alarms.iter().filter(|alarm| !alarm.announced && alarm.ended_at.is_none()).peekable();
+        let (priority, tag) = match begun.peek() {
+            None => ("low", "white_check_mark"),
+            Some(alarm) if alarm.kind == text::TEST_KIND => ("default", "wave"),
+            Some(_) => match begun.any(|alarm| alarm.severity == CRITICAL) {
+                true => ("high", "rotating_light"),
+                false => ("default", "warning"),
+            },
+        };
+        let fixed = [("content-type", "text/plain; charset=utf-8"), ("x-priority", priority), ("x-tags", tag)];
+        let headers = fixed.map(|(name, value)| (name, value.to_owned())).into_iter().chain([("x-title", title)]);
+        AlarmRequest { headers: headers.collect(), body: Some(text::body(self, NTFY_BYTES, str::to_owned)) }
+    }
+}
+
+/// Slack makes links and mentions from `<`, `>` and `&`. Other receivers of its format also ping for a plain `@all`, so
+/// an invisible character follows an `@` at the start of a word.
+fn slack_escape(text: &str) -> String {
+    let mut escaped = String::with_capacity(text.len());
+    for letter in text.chars() {
+        match letter {
+            '&' => escaped.push_str("&amp;"),
+            '<' => escaped.push_str("&lt;"),
+            '>' => escaped.push_str("&gt;"),
+            '@' if !escaped.ends_with(|before: char| before.is_ascii_alphanumeric()) => escaped.push_str("@\u{2060}"),
+            _ => escaped.push(letter),
+        }
+    }
+    escaped
+}

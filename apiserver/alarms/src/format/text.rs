@@ -1,0 +1,104 @@
+//! A message as plain text for people.
+
+use std::collections::HashMap;
+
+use minipod_columns::age;
+use minipod_component_base::log_line;
+use minipod_proto::alarms::Alarm;
+
+use super::{AlarmMessage, LIST_COMMAND};
+use crate::{clipped, findings::CRITICAL};
+
+pub(super) const TEST_KIND: &str = "AlarmTest";
+/// The most alarms that a text describes.
+const SHOWN_ALARMS: usize = 10;
+/// The room for the last paragraph, which counts the other alarms.
+const FOOTER_BYTES: usize = 120;
+
+/// The kind and the object, such as `PodCrashing deployment/web in shop`.
+pub(super) fn subject(alarm: &Alarm) -> String {
+    let place = if alarm.namespace.is_empty() { String::new() } else { format!(" in {}", alarm.namespace) };
+    log_line::escape(&format!("{} {}{place}", alarm.kind, alarm.object))
+}
+
+/// The number of problems that an alarm stands for. An alarm for further problems has no ids after its end.
+fn count<'a>(alarms: impl Iterator<Item = &'a Alarm>) -> usize {
+    alarms.map(|alarm| alarm.further.len().max(1)).sum()
+}
+
+/// One line.
+pub(super) fn title(message: &AlarmMessage) -> String {
+    let news: Vec<&Alarm> = message.alarms.iter().filter(|alarm| alarm.is_news()).collect();
+    let ended = news.iter().filter(|alarm| alarm.ended_at.is_some()).count();
+    let open = count(message.alarms.iter().filter(|alarm| alarm.ended_at.is_none()));
+    let summary = match news.as_slice() {
+        [only] if ended == 1 => format!("ended: {}", subject(only)),
+        [only] => subject(only),
+        _ if open == 0 => "all problems have ended".to_owned(),
+        _ if ended == news.len() => format!("problems have ended; {open} still open"),
+        _ => format!("new problems; {open} open"),
+    };
+    format!("{}: {summary}", log_line::escape(&message.cluster))
+}
+
+/// The news with the first alarm of each kind at the top, so that many alarms of one kind push out no other kind.
+fn news_in_order(message: &AlarmMessage) -> Vec<&Alarm> {
+    let mut news: Vec<&Alarm> = message.alarms.iter().filter(|alarm| alarm.is_news()).collect();
+    news.sort_by_key(|alarm| (alarm.ended_at.is_some(), alarm.severity != CRITICAL));
+    let mut seen = HashMap::new();
+    let mut ranked = Vec::new();
+    for alarm in news {
+        let rank: &mut usize = seen.entry((&alarm.kind, alarm.ended_at.is_some())).or_default();
+        *rank += 1;
+        ranked.push((*rank > 1, alarm));
+    }
+    ranked.sort_by_key(|(is_later, _)| *is_later);
+    ranked.into_iter().map(|(_, alarm)| alarm).collect()
+}
+
+fn paragraph(alarm: &Alarm) -> String {
+    let (subject, cause) = (subject(alarm), log_line::escape(&alarm.cause));
+    let since = alarm.since.unwrap_or_default();
+    let Some(end) = alarm.ended_at else {
+        let again = if alarm.flapping { " (again)" } else { "" };
+        let (severity, command) = (log_line::escape(&alarm.severity.to_uppercase()), log_line::escape(&alarm.command));
+        return format!("{severity}{again} {subject}, since {since}\n{cause}\n$ {command}");
+    };
+    // A clock that has jumped can put the end before the beginning.
+    let length = age::human(end.seconds.saturating_sub(since.seconds).max(0));
+    match alarm.announced {
+        true => format!("ENDED {subject}, after {length}"),
+        false => format!("BEGAN AND ENDED {subject}, from {since} for {length}\n{cause}"),
+    }
+}
+
+/// The paragraphs of the news. The result has at most `limit_bytes` after `escape`.
+pub(super) fn body(message: &AlarmMessage, limit_bytes: usize, escape: fn(&str) -> String) -> String {
+    let news = news_in_order(message);
+    let mut room = limit_bytes - FOOTER_BYTES;
+    let mut paragraphs = Vec::new();
+    for alarm in news.iter().take(SHOWN_ALARMS) {
+        let text = clipped(&escape(&paragraph(alarm)), limit_bytes * 2 / 3);
+        let Some(left) = room.checked_sub(text.len() + 2) else { break };
+        room = left;
+        paragraphs.push(text);
+    }
+    // Logs get only the room that the alarms leave. The mark keeps a line of a log from passing for an alarm.
+    for (text, alarm) in paragraphs.iter_mut().zip(&news) {
+        let lines = message.logs.get(&alarm.id).into_iter().flatten();
+        let log: String = lines.map(|line| escape(&format!("\n| {line}"))).collect();
+        if let Some(left) = room.checked_sub(log.len()) {
+            room = left;
+            text.push_str(&log);
+        }
+    }
+    let left_out = &news[paragraphs.len()..];
+    let ended = left_out.iter().filter(|alarm| alarm.ended_at.is_some()).count();
+    let unnamed = message.alarms.iter().filter(|alarm| !alarm.is_news()).chain(left_out.iter().copied());
+    let open = count(unnamed.filter(|alarm| alarm.ended_at.is_none()));
+    let mut footer = Vec::new();
+    footer.extend((ended > 0).then(|| "Further problems have ended.".to_owned()));
+    footer.extend((open > 0).then(|| format!("Other open problems: {open}\n$ {LIST_COMMAND}")));
+    paragraphs.extend((!footer.is_empty()).then(|| footer.join("\n")));
+    paragraphs.join("\n\n")
+}

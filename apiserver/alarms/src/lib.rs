@@ -1,0 +1,54 @@
+//! The messages about problems: when an AlarmTarget gets one, and what it says. The API server's task `alarms` performs
+//! the decisions of this crate. Only `receiver` does I/O.
+//!
+//! ```text
+//! problems ─▸ Findings ─▸ AlarmBook ─▸ Courier ─▸ AlarmMessage ─▸ format ─▸ Receiver
+//!                            └──── stored in the target's status
+//! ```
+//!
+//! | module | what it has |
+//! |---|---|
+//! | `findings` | the part of the list of problems that concerns one target |
+//! | `book` | the alarms of one target: which have begun or ended, and when a message is due |
+//! | `courier` | the next step for one target: which API server sends, when it stores, and when it tries again |
+//! | `format` | the request for Alertmanager's webhook, Slack, ntfy and a heartbeat |
+//! | `receiver` | sends a request, and judges the answer without showing the URL |
+#![forbid(unsafe_code)]
+
+mod book;
+mod courier;
+mod findings;
+mod format;
+mod receiver;
+#[cfg(test)]
+mod tests;
+
+use std::time::Duration;
+
+pub use courier::{Courier, CourierSight, CourierStep, SaveOutcome};
+pub use findings::{Findings, FoundList, LogSource};
+pub use format::{AlarmMessage, AlarmRequest};
+use minipod_proto::v1::Time;
+pub use receiver::{Delivery, DeliveryFailure, Receiver};
+
+/// The present time on two clocks.
+#[derive(Debug, Clone, Copy)]
+pub struct Moment {
+    /// The time since any fixed start, on the monotonic clock. All waits use it.
+    pub running: Duration,
+    /// The wall clock, in whole seconds as the store keeps times. Only people read it.
+    pub wall: Time,
+}
+
+/// FNV-1a with 64 bits. The result is the same in every build, and Alertmanager's fingerprints use it.
+fn fnv(bytes: impl IntoIterator<Item = u8>) -> u64 {
+    bytes.into_iter().fold(0xcbf2_9ce4_8422_2325, |hash, byte| (hash ^ u64::from(byte)).wrapping_mul(0x100_0000_01b3))
+}
+
+/// The start of a text, with at most `limit_bytes` bytes. A text that is cut ends with `…`.
+fn clipped(text: &str, limit_bytes: usize) -> String {
+    match text.len() <= limit_bytes {
+        true => text.to_owned(),
+        false => format!("{}…", &text[..text.floor_char_boundary(limit_bytes.saturating_sub('…'.len_utf8()))]),
+    }
+}

@@ -1,0 +1,192 @@
+//! Sends a request to a target's URL, and judges the answer.
+//!
+//! The URL is a password. So these types have no `Debug` that shows it, and each text loses the URL's parts.
+
+use std::time::Duration;
+
+use minipod_apiserver_certificates::http;
+use minipod_component_base::log_line;
+use minipod_proto::alarms::{CA_KEY, TOKEN_KEY, URL_KEY};
+use percent_encoding::percent_decode_str;
+use reqwest::{Response, StatusCode, Url};
+
+use crate::{AlarmRequest, clipped};
+
+/// The time for a connection, the request, and the headers of the answer.
+const PATIENCE: Duration = Duration::from_secs(10);
+/// The status decides. So the body of an answer gets little time, and only its start is read.
+const BODY_PATIENCE: Duration = Duration::from_secs(1);
+const READ_BYTES: usize = 16 << 10;
+const SHOWN_BYTES: usize = 300;
+/// A shorter part of a URL hides nothing, and would be found in most words.
+const LEAST_HIDDEN_BYTES: usize = 3;
+/// healthchecks.io has given this answer, with the status 200, for a check that does not exist.
+const UNKNOWN_CHECK: &str = "OK (not found)";
+
+/// The contents of a target's Secret.
+pub struct Receiver {
+    url: Url,
+    token: String,
+    /// Further certificates of CAs, as PEM.
+    authorities: String,
+    patience: Duration,
+}
+
+/// The result of one request.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct Delivery {
+    /// The HTTP status; 0 if there was no answer.
+    pub status: u16,
+    /// The start of the answer's body, as one line.
+    pub answer: String,
+    /// `None` if the receiver has taken the message.
+    pub failure: Option<DeliveryFailure>,
+}
+
+/// Why a receiver has not taken a message.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct DeliveryFailure {
+    /// One sentence, which is the same for each attempt that fails in the same way.
+    pub reason: String,
+    /// The things that an administrator can do.
+    pub advice: &'static str,
+    /// The time of the header `Retry-After`.
+    pub demanded_pause: Duration,
+}
+
+impl Receiver {
+    /// `value` gives the text for a key of the Secret, or an empty one.
+    ///
+    /// # Errors
+    /// The key that is wrong, and what would be right. The text has no value of the Secret.
+    pub fn read(value: impl Fn(&str) -> String) -> Result<Receiver, String> {
+        // A value that was read from a file often ends with a line break.
+        let [url, token, authorities] =
+            [URL_KEY, TOKEN_KEY, CA_KEY].map(|key| value(key).trim_start_matches('\u{feff}').trim().to_owned());
+        let is_one_word = !url.contains(char::is_whitespace);
+        let url = Url::parse(&url).ok().filter(|url| is_one_word && matches!(url.scheme(), "http" | "https"));
+        let url =
+            url.ok_or_else(|| format!("want the key {URL_KEY} with one URL that begins with https:// or http://"))?;
+        if !token.bytes().all(|byte| byte.is_ascii_graphic()) {
+            return Err(format!("want one word of ASCII in the key {TOKEN_KEY}, without the word Bearer"));
+        } else if !token.is_empty() && (!url.username().is_empty() || url.password().is_some()) {
+            return Err(format!("want either the key {TOKEN_KEY} or a password in the URL"));
+        } else if !authorities.is_empty() && http::roots(&authorities).is_none() {
+            return Err(format!("want certificates as PEM in the key {CA_KEY}"));
+        }
+        Ok(Receiver { url, token, authorities, patience: PATIENCE })
+    }
+
+    /// Shortens the wait for an answer, for tests.
+    #[must_use]
+    pub fn with_patience(self, patience: Duration) -> Receiver {
+        Receiver { patience, ..self }
+    }
+
+    /// Sends one request on a new connection, and follows no redirect. The client exists only for this request.
+    pub async fn send(&self, request: AlarmRequest) -> Delivery {
+        let response = match self.exchange(request).await {
+            Ok(response) => response,
+            Err(failure) => return Delivery { failure: Some(failure), ..Delivery::default() },
+        };
+        let status = response.status();
+        let demanded_pause = Duration::from_secs(http::demanded_pause_seconds(response.headers()));
+        let body = start_of_body(response).await;
+        let answer = self.shown(&body);
+        let failure = if !status.is_success() {
+            // Slack names the fault in one such word. Any other text may differ each time, or quote the request.
+            let is_word =
+                (1..=40).contains(&answer.len()) && answer.bytes().all(|b| b.is_ascii_lowercase() || b == b'_');
+            let word = if is_word { format!(" ({answer})") } else { String::new() };
+            let name = status.canonical_reason().map(|name| format!(" {name}")).unwrap_or_default();
+            Some((format!("the receiver answers with {}{name}{word}", status.as_u16()), advice_for(status)))
+        } else if body.trim() == UNKNOWN_CHECK {
+            Some(("the receiver does not know this check".to_owned(), advice_for(StatusCode::NOT_FOUND)))
+        } else {
+            None
+        };
+        let failure = failure.map(|(reason, advice)| DeliveryFailure { reason, advice, demanded_pause });
+        Delivery { status: status.as_u16(), answer, failure }
+    }
+
+    async fn exchange(&self, request: AlarmRequest) -> Result<Response, DeliveryFailure> {
+        let roots = (self.url.scheme() == "https").then(|| http::machine_roots_with(&self.authorities));
+        let client = http::client(&self.url, roots.unwrap_or_else(http::no_roots));
+        let client = client.map_err(|error| self.unreachable(&error.to_string()))?;
+        let mut builder = match request.body {
+            Some(body) => client.post(self.url.clone()).body(body),
+            None => client.get(self.url.clone()),
+        };
+        for (name, value) in request.headers {
+            builder = builder.header(name, value);
+        }
+        if !self.token.is_empty() {
+            builder = builder.bearer_auth(&self.token);
+        }
+        match tokio::time::timeout(self.patience, builder.send()).await {
+            Ok(sent) => sent.map_err(|error| self.unreachable(&http::cause_of(error))),
+            Err(_) => Err(DeliveryFailure {
+                reason: format!("the receiver gives no answer within {} s", self.patience.as_secs()),
+                advice: "check that the receiver runs, and that no firewall stands before the API server's machine",
+                demanded_pause: Duration::ZERO,
+            }),
+        }
+    }
+
+    fn unreachable(&self, cause: &str) -> DeliveryFailure {
+        let (cause, advice) = if cause.contains("not valid for name") {
+            // The rest of this text lists the host and its other names.
+            ("its certificate is for another host", "use a host name that the receiver's certificate has")
+        } else if cause.contains("certificate") {
+            // The rest of the text about an expired certificate has the present time.
+            let short = cause.split(": verification time").next().unwrap_or(cause);
+            (short, "give the certificate of a private CA with --ca-file, and check the clock of the API server")
+        } else if cause.contains("lookup") {
+            (cause, "the API server uses the DNS of its machine, which does not know the names of Services")
+        } else {
+            (cause, "check the URL's scheme, host and port: the request comes from the API server's machine")
+        };
+        let reason = format!("the API server cannot reach the receiver: {}", self.shown(cause));
+        DeliveryFailure { reason, advice, demanded_pause: Duration::ZERO }
+    }
+
+    /// A foreign text as one short line, without the parts of the URL and the token. Receivers quote them in answers.
+    fn shown(&self, text: &str) -> String {
+        let url = &self.url;
+        let whole =
+            [url.host_str().unwrap_or_default(), url.username(), url.password().unwrap_or_default(), &self.token];
+        let pieces = url.path().split('/').chain(url.query().unwrap_or_default().split(['&', '=']));
+        let both_forms = |part: &str| [part.to_owned(), percent_decode_str(part).decode_utf8_lossy().into_owned()];
+        let mut parts: Vec<String> = whole.into_iter().chain(pieces).flat_map(both_forms).collect();
+        parts.retain(|part| part.len() >= LEAST_HIDDEN_BYTES);
+        // A short part may be within a longer one, whose rest would then stay.
+        parts.sort_by_key(|part| std::cmp::Reverse(part.len()));
+        let hidden = parts.iter().fold(text.to_owned(), |text, part| text.replace(part, "…"));
+        clipped(&log_line::escape(&hidden.split_whitespace().collect::<Vec<_>>().join(" ")), SHOWN_BYTES)
+    }
+}
+
+async fn start_of_body(mut response: Response) -> String {
+    let mut body = Vec::new();
+    let read = async {
+        while body.len() < READ_BYTES
+            && let Ok(Some(chunk)) = response.chunk().await
+        {
+            body.extend_from_slice(&chunk);
+        }
+    };
+    // A body that does not end is no failure, because the receiver has the message.
+    let _ = tokio::time::timeout(BODY_PATIENCE, read).await;
+    String::from_utf8_lossy(&body[..body.len().min(READ_BYTES)]).into_owned()
+}
+
+fn advice_for(status: StatusCode) -> &'static str {
+    match status.as_u16() {
+        300..400 => "minipod follows no redirect: give the final URL, which often begins with https://",
+        401 | 403 => "check the URL, and give the receiver's token with --token-file",
+        404 | 410 => "check the URL: the receiver does not know it, or its channel or check is gone",
+        429 => "the receiver limits the number of requests: try again later",
+        400..500 => "check that --format is one that the receiver takes; Alertmanager itself takes none of them",
+        _ => "the fault is at the receiver: look into its log",
+    }
+}

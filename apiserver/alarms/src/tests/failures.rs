@@ -1,0 +1,127 @@
+//! Failures of the receiver, of the sender and of the store.
+
+use super::*;
+
+#[test]
+fn a_receiver_that_was_away_hears_of_everything_in_one_message() {
+    let mut world = World::new(3);
+    let [a, b, c] = ["a", "b", "c"].map(|name| problem("NodeLost", name));
+    assert_eq!(world.have(&[a], 20), ["+a"]);
+    world.refusal = refusal(0);
+    world.have(&[b], 200);
+    world.have(&[c], 200);
+    assert_eq!(world.target.status.failure, "it is away");
+    let writes = world.writes;
+    world.run(3_600);
+    assert_eq!(world.writes, writes, "the same failure needs no write");
+    let pauses: Vec<u64> = world.attempts[1..].windows(2).map(|pair| pair[1] - pair[0]).collect();
+    assert_eq!(pauses[..7], [10, 20, 40, 80, 160, 300, 300]);
+    world.restart(world.sender());
+    world.refusal = None;
+    assert_eq!(world.run(400), ["-a ±b +c"]);
+    assert_eq!((world.target.status.failing_since, world.target.status.failure.as_str()), (None, ""));
+}
+
+#[test]
+fn the_pause_that_a_receiver_demands_counts_until_its_secret_changes() {
+    let mut world = World::new(1);
+    world.refusal = refusal(120);
+    world.have(&[problem("NodeLost", "a")], 100);
+    world.refusal = refusal(u64::MAX);
+    world.run(4_000);
+    assert_eq!(world.attempts, [11, 131, 3_731]);
+    (world.refusal, world.secret) = (None, Ok(2));
+    assert_eq!(world.run(1), ["+a"]);
+}
+
+#[test]
+fn a_target_without_its_secret_fails_before_it_is_needed() {
+    let mut world = World::new(1);
+    world.secret = Err("the Secret is missing");
+    world.run(5);
+    assert_eq!(world.target.status.failure, "the Secret is missing");
+    world.secret = Ok(1);
+    world.run(15);
+    assert_eq!(world.target.status.failing_since, None);
+    world.secret = Err("the Secret is missing");
+    assert_eq!(world.have(&[problem("NodeLost", "a")], 100), SILENCE);
+    world.secret = Ok(2);
+    assert_eq!(world.run(1), ["+a"]);
+}
+
+#[test]
+fn the_end_of_the_sender_at_any_step_loses_nothing_and_repeats_at_most_one_message() {
+    for servers in [1, 3] {
+        for (crash, begun, ended) in [(Crash::BeforeSave, 1, 1), (Crash::AfterSave, 1, 1), (Crash::AfterSend, 2, 2)] {
+            let mut world = World::new(servers);
+            world.run(20);
+            world.crash = Some(crash);
+            assert_eq!(world.have(&[problem("NodeLost", "a")], 200), vec!["+a"; begun], "{crash:?}");
+            world.crash = Some(crash);
+            assert_eq!(world.have(&[], 300), vec!["-a"; ended], "{crash:?}");
+        }
+    }
+}
+
+#[test]
+fn a_sender_that_wakes_from_a_freeze_repeats_nothing() {
+    let mut world = World::new(3);
+    world.have(&[problem("NodeLost", "a")], 5);
+    let sender = world.sender();
+    world.servers[sender].is_frozen = true;
+    assert_eq!(world.run(60), ["+a"]);
+    world.servers[sender].is_frozen = false;
+    assert_eq!(world.run(600), SILENCE);
+}
+
+#[test]
+fn a_server_without_its_store_tells_that_itself() {
+    let mut world = World::new(3);
+    assert_eq!(world.have(&[problem("NodeLost", "a")], 20), ["+a"]);
+    world.servers[1..].iter_mut().for_each(|server| server.is_frozen = true);
+    world.servers[0].is_cut_off = true;
+    assert_eq!(world.run(50), SILENCE);
+    world.servers[0].is_cut_off = false;
+    assert_eq!(world.run(200), SILENCE, "a short loss is no problem");
+    world.servers[0].is_cut_off = true;
+    assert_eq!(world.have(&[problem("StoreDown", "store")], 3_600), ["+server1"], "and a has not ended");
+    assert_eq!(world.received[1].1.alarms[0].cause, "the cause of store");
+    world.servers[0].is_cut_off = false;
+    assert_eq!(world.run(5), SILENCE);
+    assert_eq!(world.have(&[problem("NodeLost", "a")], 600), ["-server1"], "the list's last word is no new problem");
+
+    let mut world = World::new(1);
+    world.target.spec.namespaces = vec!["shop".to_owned()];
+    world.run(1);
+    world.servers[0].is_cut_off = true;
+    assert_eq!(world.run(600), SILENCE, "the store is no matter of a team");
+}
+
+#[test]
+fn a_sender_that_is_cut_off_leaves_the_problems_to_the_others() {
+    let mut world = World::new(3);
+    world.run(20);
+    world.servers[0].is_cut_off = true;
+    assert_eq!(world.have(&[problem("NodeLost", "a")], 600), ["+a", "+server1"]);
+    world.servers[0].is_cut_off = false;
+    assert_eq!(world.run(600), ["-server1"]);
+}
+
+#[test]
+fn a_full_store_silences_no_alarm() {
+    let mut world = World::new(3);
+    world.run(20);
+    world.is_full = true;
+    assert_eq!(world.have(&[problem("StoreDown", "full")], 500), ["+full"]);
+    assert_eq!(world.run(3_600), ["+full", "+full"], "the others cannot know that the sender lives");
+    world.is_full = false;
+    assert_eq!(world.have(&[], 600), ["-full"]);
+}
+
+#[test]
+fn a_write_without_an_answer_repeats_nothing() {
+    let mut world = World::new(3);
+    world.loses_answers = true;
+    assert_eq!(world.have(&[problem("NodeLost", "a")], 200), ["+a"]);
+    assert_eq!(world.have(&[], 200), ["-a"]);
+}

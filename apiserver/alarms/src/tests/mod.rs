@@ -1,0 +1,263 @@
+//! Tests in virtual time. A [`World`] has API servers with their couriers, the stored target, and a receiver.
+
+mod failures;
+mod formats;
+mod messages;
+mod random;
+
+use std::time::Duration;
+
+use minipod_proto::{
+    alarms::{AlarmFormat, AlarmTarget},
+    v1::{Problem, Time},
+};
+
+use crate::*;
+
+const GRACE: Duration = Duration::from_secs(15);
+const START: i64 = 1_800_000_000;
+
+fn problem(kind: &str, name: &str) -> Problem {
+    let (namespace, object_kind) = if kind.starts_with("Pod") { ("shop", "Deployment") } else { ("", "Node") };
+    Problem {
+        id: format!("{kind}/{object_kind}/{namespace}/{name}"),
+        kind: kind.to_owned(),
+        severity: if namespace.is_empty() { "critical" } else { "warning" }.to_owned(),
+        object_kind: object_kind.to_owned(),
+        namespace: namespace.to_owned(),
+        name: name.to_owned(),
+        since: Some(Time::from_unix(START, 5)),
+        cause: format!("the cause of {name}"),
+        command: format!("minictl why {name}"),
+        ..Problem::default()
+    }
+}
+
+fn target(format: AlarmFormat) -> AlarmTarget {
+    let mut target = AlarmTarget::default();
+    (target.metadata.name, target.spec.format, target.spec.cluster_name) = ("ops".into(), format, "home".into());
+    target
+}
+
+fn in_namespace(problem: &Problem, namespace: &str) -> Option<Problem> {
+    let seen = Problem { namespace: namespace.to_owned(), cause: "for the team".to_owned(), ..problem.clone() };
+    problem.affected_pods.contains_key(namespace).then_some(seen)
+}
+
+/// The news of a message: `+OBJECT` for a beginning, `-OBJECT` for an end, and `±OBJECT` for both.
+fn news(message: &AlarmMessage) -> String {
+    let news = message.alarms.iter().filter(|alarm| alarm.is_news()).map(|alarm| {
+        let sign = match (alarm.announced, alarm.ended_at) {
+            (_, None) => '+',
+            (true, Some(_)) => '-',
+            (false, Some(_)) => '±',
+        };
+        format!("{sign}{}", alarm.object.rsplit('/').next().unwrap_or_default())
+    });
+    news.collect::<Vec<_>>().join(" ")
+}
+
+/// The places at which a server's process can end.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Crash {
+    BeforeSave,
+    AfterSave,
+    AfterSend,
+}
+
+struct Server {
+    id: String,
+    courier: Courier,
+    /// The target in its cache.
+    cached: AlarmTarget,
+    summary_at: u64,
+    wakes_at: Duration,
+    /// The inputs whose change wakes the server.
+    woken_by: (AlarmTarget, u64),
+    is_cut_off: bool,
+    is_frozen: bool,
+}
+
+struct World {
+    seconds: u64,
+    /// The difference of the wall clock.
+    clock_shift: i64,
+    target: AlarmTarget,
+    servers: Vec<Server>,
+    started: usize,
+    problems: Vec<Problem>,
+    undecided: Vec<String>,
+    is_certain: bool,
+    findings: Findings,
+    lists: u64,
+    secret: Result<i64, &'static str>,
+    has_summaries: bool,
+    is_full: bool,
+    /// Writes take effect, and their writer hears of a failure.
+    loses_answers: bool,
+    refusal: Option<DeliveryFailure>,
+    crash: Option<Crash>,
+    /// The servers that have ended between a message and its record.
+    lost_after_send: usize,
+    writes: usize,
+    attempts: Vec<u64>,
+    received: Vec<(u64, AlarmMessage)>,
+}
+
+impl World {
+    fn new(servers: usize) -> World {
+        World::with(servers, target(AlarmFormat::Ntfy))
+    }
+
+    fn with(servers: usize, target: AlarmTarget) -> World {
+        let mut world = World {
+            seconds: 0,
+            clock_shift: 0,
+            target,
+            servers: Vec::new(),
+            started: 0,
+            problems: Vec::new(),
+            undecided: Vec::new(),
+            is_certain: true,
+            findings: Findings::default(),
+            lists: 0,
+            secret: Ok(1),
+            has_summaries: true,
+            is_full: false,
+            loses_answers: false,
+            refusal: None,
+            crash: None,
+            lost_after_send: 0,
+            writes: 0,
+            attempts: Vec::new(),
+            received: Vec::new(),
+        };
+        world.servers = (0..servers).map(|_| world.new_server()).collect();
+        world
+    }
+
+    fn now(&self) -> Moment {
+        let wall = Time::from_unix(START + self.clock_shift + self.seconds.cast_signed(), 0);
+        Moment { running: Duration::from_secs(self.seconds), wall }
+    }
+
+    fn new_server(&mut self) -> Server {
+        self.started += 1;
+        let id = format!("server{}", self.started);
+        Server {
+            courier: Courier::new(&id, &id, GRACE, &self.target, self.now()),
+            id,
+            cached: self.target.clone(),
+            summary_at: self.seconds,
+            wakes_at: Duration::ZERO,
+            woken_by: Default::default(),
+            is_cut_off: false,
+            is_frozen: false,
+        }
+    }
+
+    fn sender(&self) -> usize {
+        self.servers.iter().position(|server| server.id == self.target.status.sender).expect("a sender")
+    }
+
+    fn restart(&mut self, index: usize) {
+        self.servers[index] = self.new_server();
+    }
+
+    /// Sets the problems, and lets time pass. Returns the news of each message of that time.
+    fn have(&mut self, problems: &[Problem], seconds: u64) -> Vec<String> {
+        self.problems = problems.to_vec();
+        self.run(seconds)
+    }
+
+    fn run(&mut self, seconds: u64) -> Vec<String> {
+        let (problems, undecided, is_certain) = (&self.problems, &self.undecided, self.is_certain);
+        self.findings = Findings::new(&self.target, FoundList { problems, undecided, is_certain, in_namespace });
+        self.lists += 1;
+        let before = self.received.len();
+        for _ in 0..seconds {
+            self.seconds += 1;
+            for index in 0..self.servers.len() {
+                self.tick(index);
+            }
+        }
+        self.received[before..].iter().map(|(_, message)| news(message)).collect()
+    }
+
+    fn tick(&mut self, index: usize) {
+        let now = self.now();
+        let mut has_sent = false;
+        for _ in 0..20 {
+            let server = &mut self.servers[index];
+            if server.is_frozen {
+                return;
+            } else if !server.is_cut_off {
+                server.cached.clone_from(&self.target);
+                server.summary_at = if self.is_full { server.summary_at } else { self.seconds };
+            }
+            if now.running < server.wakes_at && server.woken_by.0 == server.cached && server.woken_by.1 == self.lists {
+                return;
+            }
+            let age = |id: &str| {
+                let server = self.servers.iter().find(|server| server.id == id && self.has_summaries)?;
+                Some(Duration::from_secs(self.seconds - server.summary_at))
+            };
+            let Server { id, cached, .. } = &self.servers[index];
+            let (sender_summary, own_summary) = (age(&cached.status.sender), age(id));
+            let server = &mut self.servers[index];
+            let step = server.courier.next(&CourierSight {
+                now,
+                target: &server.cached,
+                findings: &self.findings,
+                secret: self.secret,
+                lacks_store: server.is_cut_off,
+                lacks_room: self.is_full,
+                sender_summary,
+                own_summary,
+            });
+            server.wakes_at = Duration::ZERO;
+            let has_crashed = match step {
+                CourierStep::Wait(time) => {
+                    assert!(!time.is_zero(), "the server would spin");
+                    (server.wakes_at, server.woken_by) = (now.running + time, (server.cached.clone(), self.lists));
+                    return;
+                }
+                CourierStep::Save(_) if self.crash == Some(Crash::BeforeSave) => true,
+                CourierStep::Save(status) => {
+                    let outcome = if !server.courier.may_replace(&self.target.status) {
+                        SaveOutcome::Overtaken
+                    } else if status == self.target.status {
+                        SaveOutcome::Stored
+                    } else if self.is_full {
+                        SaveOutcome::Unwritten
+                    } else {
+                        (self.target.status, self.writes) = (status, self.writes + 1);
+                        if self.loses_answers { SaveOutcome::Unwritten } else { SaveOutcome::Stored }
+                    };
+                    server.courier.saved(outcome, now);
+                    self.crash == Some(Crash::AfterSave)
+                }
+                CourierStep::Send(message) => {
+                    has_sent = true;
+                    self.attempts.push(self.seconds);
+                    self.received.extend(self.refusal.is_none().then_some((self.seconds, message)));
+                    server.courier.delivered(self.refusal.as_ref(), now);
+                    self.crash == Some(Crash::AfterSend)
+                }
+            };
+            if has_crashed {
+                self.crash = None;
+                self.lost_after_send += usize::from(has_sent);
+                return self.restart(index);
+            }
+        }
+        panic!("the courier does not come to rest");
+    }
+}
+
+fn refusal(demanded_seconds: u64) -> Option<DeliveryFailure> {
+    let demanded_pause = Duration::from_secs(demanded_seconds);
+    Some(DeliveryFailure { reason: "it is away".to_owned(), advice: "", demanded_pause })
+}
+
+const SILENCE: [&str; 0] = [];

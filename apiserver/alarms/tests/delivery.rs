@@ -1,0 +1,127 @@
+//! Receivers that answer well and badly.
+
+use std::{sync::Arc, time::Duration};
+
+use minipod_apiserver_alarms::{AlarmMessage, Delivery, Receiver};
+use minipod_proto::{
+    alarms::{AlarmFormat, AlarmTarget},
+    v1::Time,
+};
+use tokio::net::TcpListener;
+use tokio_rustls::{
+    TlsAcceptor,
+    rustls::{ServerConfig, crypto::ring, pki_types::PrivateKeyDer},
+};
+
+use crate::alarm_receiver::{AlarmReceiver, ReceiverMood, URL_SECRET};
+
+pub fn receiver(values: &[(&str, &str)]) -> Result<Receiver, String> {
+    Receiver::read(|key| values.iter().find(|pair| pair.0 == key).map_or("", |pair| pair.1).to_owned())
+}
+
+async fn send(receiver: &Receiver, format: AlarmFormat) -> Delivery {
+    let mut target = AlarmTarget::default();
+    (target.spec.format, target.spec.cluster_name) = (format, "Büro".to_owned());
+    receiver.send(AlarmMessage::test(&target, Time::default()).request()).await
+}
+
+fn reason(delivery: &Delivery) -> &str {
+    delivery.failure.as_ref().map_or("", |failure| &failure.reason)
+}
+
+#[tokio::test]
+async fn a_request_has_the_method_and_the_login_of_its_target() {
+    let server = AlarmReceiver::start().await;
+    let with_token = receiver(&[("url", &format!("\u{feff}{}?a=b\r\n", server.url())), ("token", "tk_1\n")]);
+    let with_password = receiver(&[("url", &server.url().replace("//", "//me:p%40ss@"))]);
+    let taken = Delivery { status: 200, answer: "ok".to_owned(), failure: None };
+    assert_eq!(send(&with_token.expect("valid"), AlarmFormat::Ntfy).await, taken);
+    assert_eq!(send(&with_password.expect("valid"), AlarmFormat::Heartbeat).await, taken);
+    let [ntfy, heartbeat] = &server.requests()[..] else { panic!("two requests") };
+    assert_eq!(ntfy.line, format!("POST /{URL_SECRET}?a=b HTTP/1.1"));
+    assert!(ntfy.headers["authorization"] == "Bearer tk_1" && ntfy.headers["x-title"].starts_with("=?UTF-8?B?"));
+    assert_eq!(heartbeat.line, format!("GET /{URL_SECRET} HTTP/1.1"));
+    assert_eq!(heartbeat.headers["authorization"], "Basic bWU6cEBzcw==");
+}
+
+#[tokio::test]
+async fn a_bad_answer_is_a_failure_that_does_not_show_the_url() {
+    let (server, elsewhere) = (AlarmReceiver::start().await, AlarmReceiver::start().await);
+    let url = format!("{}?key=qu%65ry-key", server.url());
+    let receiver = receiver(&[("url", &url), ("token", "tk_token")]).expect("valid");
+    let answering = |head: &str, body: &str| ReceiverMood::Answering(head.to_owned(), body.to_owned());
+    let echo = format!("<pre>\nCannot POST {url}\u{1b}[2J query-key tk_token{}", "x".repeat(100_000));
+    let later = "503 No\r\nDate: Sun, 06 Nov 1994 08:49:37 GMT\r\nRetry-After: Sun, 06 Nov 1994 08:50:37 GMT";
+    for (mood, wanted, pause) in [
+        (answering("204 No Content", ""), "", 0),
+        (ReceiverMood::Endless, "", 0),
+        (answering("404 No", &echo), "the receiver answers with 404 Not Found", 0),
+        (answering("410 No", "channel_is_archived"), "the receiver answers with 410 Gone (channel_is_archived)", 0),
+        (answering("429 No\r\nRetry-After: 7", "{}"), "the receiver answers with 429 Too Many Requests", 7),
+        (answering(later, ""), "the receiver answers with 503 Service Unavailable", 61),
+        (answering(&format!("302 No\r\nLocation: {}", elsewhere.url()), ""), "the receiver answers with 302 Found", 0),
+        (answering("200 OK", "OK (not found)"), "the receiver does not know this check", 0),
+        (
+            ReceiverMood::Closing,
+            "the API server cannot reach the receiver: connection closed before message completed",
+            0,
+        ),
+    ] {
+        server.set_mood(mood);
+        let delivery = send(&receiver, AlarmFormat::Slack).await;
+        assert_eq!(reason(&delivery), wanted);
+        assert_eq!(delivery.failure.as_ref().map_or(0, |failure| failure.demanded_pause.as_secs()), pause, "{wanted}");
+        let shown = format!("{} {}", delivery.answer, reason(&delivery));
+        let secrets = [URL_SECRET, "127.0.0.1", "ry-key", "tk_token", "\n", "\u{1b}"];
+        assert!(shown.len() < 500 && !secrets.iter().any(|secret| shown.contains(secret)), "{shown}");
+    }
+    assert!(elsewhere.requests().is_empty());
+    server.set_mood(ReceiverMood::Hanging);
+    let delivery = send(&receiver.with_patience(Duration::from_millis(50)), AlarmFormat::Slack).await;
+    assert!(reason(&delivery).starts_with("the receiver gives no answer within"), "{delivery:?}");
+}
+
+#[tokio::test]
+async fn tls_needs_a_certificate_that_the_machine_or_the_secret_trusts() {
+    let made = rcgen::generate_simple_self_signed(["localhost".to_owned()]).expect("a certificate");
+    let key = PrivateKeyDer::try_from(made.signing_key.serialize_der()).expect("a key");
+    let config = ServerConfig::builder_with_provider(Arc::new(ring::default_provider()));
+    let config = config.with_safe_default_protocol_versions().expect("versions").with_no_client_auth();
+    let acceptor =
+        TlsAcceptor::from(Arc::new(config.with_single_cert(vec![made.cert.der().clone()], key).expect("TLS")));
+    let (server, listener) = (AlarmReceiver::start().await, TcpListener::bind("127.0.0.1:0").await.expect("a port"));
+    let (port, state) = (listener.local_addr().expect("an address").port(), server.state());
+    tokio::spawn(async move {
+        while let Ok((stream, _)) = listener.accept().await {
+            if let Ok(stream) = acceptor.accept(stream).await {
+                tokio::spawn(Arc::clone(&state).serve(stream));
+            }
+        }
+    });
+    let pem = made.cert.pem();
+    for (host, authority, wanted) in [
+        ("localhost", "", "the API server cannot reach the receiver: invalid peer certificate: UnknownIssuer"),
+        ("127.0.0.1", pem.as_str(), "the API server cannot reach the receiver: its certificate is for another host"),
+        ("localhost", pem.as_str(), ""),
+    ] {
+        let receiver = receiver(&[("url", &format!("https://{host}:{port}/")), ("ca.crt", authority)]).expect("valid");
+        assert_eq!(reason(&send(&receiver, AlarmFormat::Alertmanager).await), wanted);
+    }
+    assert_eq!(server.requests().len(), 1);
+}
+
+#[test]
+fn a_wrong_secret_is_refused_without_its_values() {
+    for (values, wanted) in [
+        (&[][..], "the key url"),
+        (&[("url", "hidden.example/a")], "the key url"),
+        (&[("url", "file:///hidden")], "the key url"),
+        (&[("url", "https://hidden.example/a\nhttps://hidden.example/b")], "the key url"),
+        (&[("url", "https://hidden.example"), ("token", "Bearer hidden")], "the key token"),
+        (&[("url", "https://me:hidden@a.example"), ("token", "hidden")], "either"),
+        (&[("url", "https://hidden.example"), ("ca.crt", "hidden")], "the key ca.crt"),
+    ] {
+        let fault = receiver(values).err().expect("refused");
+        assert!(fault.contains(wanted) && !fault.contains("hidden"), "{fault}");
+    }
+}

@@ -1,0 +1,10 @@
+//! Deliveries to servers on loopback, and the comparison with Debian's Alertmanager.
+
+// Helpers.
+#[allow(dead_code, reason = "the tests of clusters use the rest")]
+#[path = "../../../tests/src/alarm_receiver.rs"]
+mod alarm_receiver;
+
+// Tests.
+mod alertmanager;
+mod delivery;

@@ -1,0 +1,199 @@
+//! A receiver of alarms that records requests, and can answer badly. The tests of the API server use this file too.
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    net::{Ipv4Addr, SocketAddr},
+    sync::Arc,
+    time::Duration,
+};
+
+use serde_json::Value as Json;
+use tokio::{
+    io::{AsyncBufReadExt, AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, BufReader},
+    net::TcpListener,
+    sync::watch,
+    task::{JoinHandle, JoinSet},
+};
+
+/// The last part of the receiver's URL. A test can search for it where no URL may appear.
+pub const URL_SECRET: &str = "s3cr3t-t0pic";
+/// Only ends a hang.
+const DEADLINE: Duration = Duration::from_secs(120);
+
+/// How the receiver answers.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum ReceiverMood {
+    /// With 200.
+    Taking,
+    /// With this status and the headers after it, such as `429 Slow\r\nRetry-After: 7`, and this body.
+    Answering(String, String),
+    /// Not at all. The connection stays open.
+    Hanging,
+    /// It closes the connection without an answer.
+    Closing,
+    /// With 200, and a body that never ends.
+    Endless,
+}
+
+/// A request that has arrived.
+#[derive(Debug, Clone, Default)]
+pub struct ReceivedRequest {
+    /// Such as `POST /hook HTTP/1.1`.
+    pub line: String,
+    /// The names are in lower case.
+    pub headers: BTreeMap<String, String>,
+    /// The body.
+    pub body: String,
+    /// Whether the answer had the status 200.
+    pub is_taken: bool,
+}
+
+/// The beginning or the end of an alarm, from a message in Alertmanager's format.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct AlarmNews {
+    /// Whether the alarm has ended.
+    pub is_end: bool,
+    /// Such as `NodeLost`.
+    pub kind: String,
+    /// Such as `node/a`.
+    pub object: String,
+    /// The cause.
+    pub cause: String,
+}
+
+/// A running receiver. Dropping it ends all connections.
+pub struct AlarmReceiver {
+    address: SocketAddr,
+    state: Arc<ReceiverState>,
+    task: JoinHandle<()>,
+}
+
+/// The mood and the record. A server with TLS of its own passes its connections to [`ReceiverState::serve`].
+pub struct ReceiverState {
+    mood: watch::Sender<ReceiverMood>,
+    requests: watch::Sender<Vec<ReceivedRequest>>,
+}
+
+impl AlarmReceiver {
+    /// Starts a receiver on a free port of loopback.
+    pub async fn start() -> AlarmReceiver {
+        AlarmReceiver::on(TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).await.expect("a free port"))
+    }
+
+    /// Starts a receiver on a port that the test has opened, for API servers in other network namespaces.
+    pub fn on(listener: TcpListener) -> AlarmReceiver {
+        let address = listener.local_addr().expect("an address");
+        let mood = watch::Sender::new(ReceiverMood::Taking);
+        let state = Arc::new(ReceiverState { mood, requests: watch::Sender::default() });
+        let shared = Arc::clone(&state);
+        let task = tokio::spawn(async move {
+            let mut connections = JoinSet::new();
+            while let Ok((stream, _)) = listener.accept().await {
+                connections.spawn(Arc::clone(&shared).serve(stream));
+            }
+        });
+        AlarmReceiver { address, state, task }
+    }
+
+    /// The URL, which ends with [`URL_SECRET`].
+    pub fn url(&self) -> String {
+        format!("http://{}/{URL_SECRET}", self.address)
+    }
+
+    /// The mood and the record.
+    pub fn state(&self) -> Arc<ReceiverState> {
+        Arc::clone(&self.state)
+    }
+
+    /// Sets the answer to further requests.
+    pub fn set_mood(&self, mood: ReceiverMood) {
+        self.state.mood.send_replace(mood);
+    }
+
+    /// All requests so far.
+    pub fn requests(&self) -> Vec<ReceivedRequest> {
+        self.state.requests.borrow().clone()
+    }
+
+    /// Waits until the requests meet a condition, and returns them. Panics after two minutes.
+    pub async fn until(&self, what: &str, holds: impl Fn(&[ReceivedRequest]) -> bool) -> Vec<ReceivedRequest> {
+        let mut requests = self.state.requests.subscribe();
+        let held = tokio::time::timeout(DEADLINE, requests.wait_for(|requests| holds(requests))).await.is_ok();
+        assert!(held, "the receiver still waits for {what}; it has {:#?}", self.requests());
+        self.requests()
+    }
+
+    /// Waits for the beginning or the end of an alarm of this kind, and returns all news so far.
+    pub async fn until_news(&self, kind: &str, is_end: bool) -> Vec<AlarmNews> {
+        let what = format!("the {} of {kind}", if is_end { "end" } else { "beginning" });
+        let is_wanted = |news: &AlarmNews| news.kind == kind && news.is_end == is_end;
+        news_in(&self.until(&what, |requests| news_in(requests).iter().any(is_wanted)).await)
+    }
+}
+
+impl Drop for AlarmReceiver {
+    fn drop(&mut self) {
+        self.task.abort();
+    }
+}
+
+/// The news in the taken messages of Alertmanager's format, without test messages. Each message has all open alarms
+/// again, so an open alarm counts once. Count the requests to find a repeated message.
+pub fn news_in(requests: &[ReceivedRequest]) -> Vec<AlarmNews> {
+    let (mut open, mut news) = (BTreeSet::new(), Vec::new());
+    for request in requests.iter().filter(|request| request.is_taken) {
+        let body: Json = serde_json::from_str(&request.body).unwrap_or_default();
+        for alert in body["alerts"].as_array().into_iter().flatten() {
+            let text = |pointer| alert.pointer(pointer).and_then(Json::as_str).unwrap_or_default().to_owned();
+            let (is_end, kind) = (text("/status") == "resolved", text("/labels/alertname"));
+            if is_end {
+                open.remove(&text("/fingerprint"));
+            }
+            if kind != "AlarmTest" && (is_end || open.insert(text("/fingerprint"))) {
+                news.push(AlarmNews {
+                    is_end,
+                    kind,
+                    object: text("/labels/object"),
+                    cause: text("/annotations/description"),
+                });
+            }
+        }
+    }
+    news
+}
+
+impl ReceiverState {
+    /// Answers one request. A broken connection is no fault of the receiver.
+    pub async fn serve(self: Arc<Self>, stream: impl AsyncRead + AsyncWrite + Unpin) -> std::io::Result<()> {
+        let mut stream = BufReader::new(stream);
+        let mut request = ReceivedRequest::default();
+        let mut line = String::new();
+        while stream.read_line(&mut line).await? > "\r\n".len() {
+            match line.split_once(": ") {
+                Some((name, value)) => drop(request.headers.insert(name.to_lowercase(), value.trim().to_owned())),
+                None => line.trim().clone_into(&mut request.line),
+            }
+            line.clear();
+        }
+        let length = request.headers.get("content-length").and_then(|length| length.parse().ok()).unwrap_or(0);
+        (&mut stream).take(length).read_to_string(&mut request.body).await?;
+        let mood = self.mood.borrow().clone();
+        request.is_taken = matches!(mood, ReceiverMood::Taking | ReceiverMood::Endless);
+        self.requests.send_modify(|requests| requests.push(request));
+        let (head, body) = match mood {
+            ReceiverMood::Taking => ("200 OK".to_owned(), "ok".to_owned()),
+            ReceiverMood::Answering(head, body) => (head, body),
+            ReceiverMood::Hanging => return stream.read_to_end(&mut Vec::new()).await.map(drop),
+            ReceiverMood::Closing => return Ok(()),
+            ReceiverMood::Endless => {
+                stream.write_all(b"HTTP/1.1 200 OK\r\n\r\n").await?;
+                loop {
+                    stream.write_all(&[b'x'; 4_096]).await?;
+                }
+            }
+        };
+        let answer = format!("HTTP/1.1 {head}\r\nConnection: close\r\nContent-Length: {}\r\n\r\n{body}", body.len());
+        stream.write_all(answer.as_bytes()).await?;
+        stream.shutdown().await
+    }
+}
