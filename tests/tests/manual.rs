@@ -1,4 +1,4 @@
-//! Runs the commands of docs/guides/using.md and docs/guides/images.md on a real cluster, as they stand on the pages.
+//! Runs the commands of the guides in `PAGES` on a real cluster, as they stand on the pages.
 
 mod backups;
 pub mod shell;
@@ -9,7 +9,11 @@ use minipod_tests::port::free_port;
 
 use shell::Shell;
 
-const PAGES: [&str; 2] = [include_str!("../../docs/guides/using.md"), include_str!("../../docs/guides/images.md")];
+const PAGES: [&str; 3] = [
+    include_str!("../../docs/guides/using.md"),
+    include_str!("../../docs/guides/check.md"),
+    include_str!("../../docs/guides/images.md"),
+];
 
 /// Commands that run elsewhere. install/main.rs pulls `nginx`, because its nodes have a mirror of Docker Hub.
 const NOT_RUN: [&str; 1] = ["minictl image pull nginx"];

@@ -1,5 +1,5 @@
 //! Translates a compose project into ordinary objects, and into a plan for `minictl compose up`. The crate does no I/O:
-//! it reads local files through [`LocalFiles`]. `docs/guides/compose.md` says what each key becomes.
+//! it reads local files through [`LocalFiles`]. `docs/reference/compose.md` says what each key becomes.
 //!
 //! | module | job |
 //! |---|---|

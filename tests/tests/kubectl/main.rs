@@ -14,8 +14,9 @@ use minipod_tests::cluster::{Cluster, bin_dir, text};
 use minipod_tests::port::free_port;
 
 /// The pages whose commands must work as they stand.
-const PAGES: [&str; 3] = [
+const PAGES: [&str; 4] = [
     include_str!("../../../docs/guides/kubectl.md"),
+    include_str!("../../../docs/guides/admission-policies.md"),
     include_str!("../../../docs/guides/services.md"),
     include_str!("../../../docs/guides/workloads.md"),
 ];
@@ -213,7 +214,7 @@ async fn no_write_of_a_pod_changes_the_helper_of_a_sidecar() {
 
 #[tokio::test]
 async fn commands_wake_the_stopped_apps_that_they_need() {
-    Shell::start().await.play(include_str!("sleep.txt"));
+    Shell::start_with(&["--problem-haste=600"]).await.play(include_str!("sleep.txt"));
 }
 
 #[tokio::test]

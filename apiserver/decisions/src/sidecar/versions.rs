@@ -20,7 +20,7 @@ const SUFFIX_CHARS: usize = 6;
 
 /// The reasons why a pod does not get a revision.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-#[expect(missing_docs, reason = "docs/guides/sidecars.md has the table")]
+#[expect(missing_docs, reason = "docs/reference/sidecars.md has the table")]
 pub enum Reason {
     NoRoom,
     Delayed,

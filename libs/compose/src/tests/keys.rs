@@ -67,7 +67,7 @@ fn each_untyped_key_has_one_verdict() {
 
 #[test]
 fn the_manual_names_each_key() {
-    let manual = include_str!("../../../../docs/guides/compose.md");
+    let manual = include_str!("../../../../docs/reference/compose.md");
     let typed = SAMPLES.split("; ").filter_map(|entry| entry.split(':').next());
     for key in typed.chain(UNTYPED_SERVICE_KEYS.iter().copied()) {
         let last = key.rsplit('.').next().unwrap_or(key);
