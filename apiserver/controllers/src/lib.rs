@@ -40,7 +40,6 @@ mod endpoints;
 #[cfg(test)]
 mod fake;
 mod job;
-mod needed_config;
 pub mod network;
 #[cfg(test)]
 mod pods_tests;
@@ -64,8 +63,8 @@ mod workload;
 pub use job::{TRACKING as JOB_TRACKING, indexes as job_indexes};
 use minipod_api_types::{ClusterView, ReplicaSet, ReplicationController, SharedObject, SpecAndStatus};
 use minipod_decisions::{
-    Conditions, ControllerPlan, MetadataChange, ObjectRef, PlanContext, PlannedWrite, Propagation, exposure, owner,
-    pods, policies, release_judge, users,
+    Conditions, ControllerPlan, MetadataChange, ObjectRef, PlanContext, PlannedWrite, Propagation, exposure,
+    needed_config, owner, pods, policies, release_judge, users,
 };
 use minipod_proto::Kind;
 pub use triggers::{ControllerTask, Triggers};

@@ -17,6 +17,7 @@
 //! | [`policies`] | the NetworkPolicies in the form that nodes need |
 //! | [`timetable`] | the times of a schedule |
 //! | [`autoscaler`] | the scale of a workload, and the questions to adapters |
+//! | [`pod_stage`], [`needed_config`], [`jobs`] | how far a pod or a Job is, and why a pod does not start |
 //! | [`owner`], [`pods`] | the objects that a workload owns |
 #![forbid(unsafe_code)]
 
@@ -26,9 +27,12 @@ mod conditions;
 mod context;
 pub mod exposure;
 pub mod fake;
+pub mod jobs;
 pub mod limits;
+pub mod needed_config;
 pub mod owner;
 mod plan;
+pub mod pod_stage;
 pub mod pods;
 pub mod policies;
 pub mod quota;

@@ -10,7 +10,9 @@ mod verdict;
 pub(crate) use count::INDEX;
 pub use count::TRACKING;
 use count::Tally;
-use minipod_api_types::{Job, JobCondition, JobStatus};
+use minipod_api_types::Job;
+pub(crate) use minipod_decisions::jobs::end;
+use minipod_decisions::jobs::{FAILURE, SUCCESS};
 use minipod_proto::{Kind, v1::Time};
 use serde_json::json;
 
@@ -22,19 +24,6 @@ use crate::{
 };
 
 pub(crate) type StoredJob = ReconciledObject<Job>;
-
-/// Each pair has two condition types. The first announces the Job's result. The second follows when all pods of the Job
-/// have stopped.
-const SUCCESS: (&str, &str) = ("SuccessCriteriaMet", "Complete");
-const FAILURE: (&str, &str) = ("FailureTarget", "Failed");
-
-/// Whether a Job has succeeded, and when it ended. `None` if it has not ended yet.
-pub(crate) fn end(status: &JobStatus) -> Option<(bool, Time)> {
-    let is_final =
-        |condition: &&JobCondition| [SUCCESS.1, FAILURE.1].contains(&&*condition.r#type) && condition.status == "True";
-    let last = status.conditions.iter().find(is_final)?;
-    Some((last.r#type == SUCCESS.1, last.last_transition_time.unwrap_or_default()))
-}
 
 pub(crate) fn plan(job: &StoredJob, context: &PlanContext, plan: &mut ControllerPlan) {
     if let Some((_, ended)) = end(job.status()) {

@@ -13,7 +13,7 @@ use crate::ClusterView;
 type Need<'a> = (Kind, &'a String, Vec<&'a String>, Option<bool>);
 
 /// The message for the first one.
-pub(crate) fn missing(pod: &Pod, view: &dyn ClusterView) -> Option<String> {
+pub fn missing(pod: &Pod, view: &dyn ClusterView) -> Option<String> {
     let spec = pod.spec();
     let mounted: BTreeSet<&String> =
         spec.all_containers().flat_map(|it| &it.volume_mounts).map(|it| &it.name).collect();
