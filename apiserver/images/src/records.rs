@@ -9,7 +9,7 @@ use std::{
 use minipod_apiserver_storage::error::ApiError;
 use minipod_apiserver_tunnels::Tunnels;
 use minipod_apiserver_write::registry::{Registry, Verdict};
-use minipod_cluster_images::{ClusterImage, ImageBlob, ImageVersion};
+use minipod_cluster_images::{ClusterImage, ImageVersion};
 use minipod_decisions::cluster_images::{KeeperState, KeeperStates};
 use minipod_proto::{Kind, v1::Object};
 
