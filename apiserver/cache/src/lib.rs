@@ -50,6 +50,7 @@ pub mod wire;
 
 use std::{
     collections::HashMap,
+    ops::Bound,
     sync::{Arc, PoisonError, RwLock, RwLockReadGuard, RwLockWriteGuard},
     time::{Duration, Instant},
 };
@@ -69,7 +70,7 @@ pub use locked::Locked;
 pub use node_identity::NodeIdentity;
 use pending_writes::PendingWrites;
 pub use pending_writes::{DecodedValue, WriteNote};
-pub use records::{ReplicaSummary, SessionRecord};
+pub use records::{ReplicaSummary, ServerFailure, SessionRecord};
 pub use skipping::Skipping;
 use state::{CacheState, key_prefix};
 pub use subscription::Subscription;
@@ -108,6 +109,12 @@ pub struct ReplicaSeen {
     pub knows_additions: bool,
     /// See [`ReplicaSummary::knows_encryption`].
     pub knows_encryption: bool,
+    /// See [`ReplicaSummary::written_ms`].
+    pub written_ms: i64,
+    /// See [`ReplicaSummary::snapshot_failure`].
+    pub snapshot_failure: Option<ServerFailure>,
+    /// See [`ReplicaSummary::renewal_failure`].
+    pub renewal_failure: Option<ServerFailure>,
     /// When the summary reached this server, by this server's clock.
     pub at: Instant,
     /// The revision of the summary.
@@ -386,6 +393,22 @@ impl Cache {
     /// All objects of a kind, in the order of their keys.
     pub fn all(&self, kind: Kind) -> Vec<Arc<CachedObject>> {
         self.read().kind(kind).objects.values().cloned().collect()
+    }
+
+    /// The objects of a kind that pass a test, which must be fast and must not use the cache. The feed goes on during
+    /// the search, so the objects may be of different revisions.
+    pub fn all_where(&self, kind: Kind, is_wanted: impl Fn(&CachedObject) -> bool) -> Vec<Arc<CachedObject>> {
+        /// The cache is locked for so many objects at a time.
+        const AT_ONCE: usize = 1_024;
+        let (mut wanted, mut start) = (Vec::new(), Bound::<Arc<str>>::Unbounded);
+        loop {
+            let state = self.read();
+            let mut rest = state.kind(kind).objects.range::<Arc<str>, _>((start, Bound::Unbounded));
+            let entries = rest.by_ref().take(AT_ONCE).map(|(_, entry)| entry);
+            wanted.extend(entries.filter(|entry| is_wanted(entry)).cloned());
+            let Some((next, _)) = rest.next() else { return wanted };
+            start = Bound::Included(Arc::clone(next));
+        }
     }
 
     /// All pods that are bound to a node.

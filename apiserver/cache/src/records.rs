@@ -50,6 +50,26 @@ pub struct ReplicaSummary {
     /// Whether it keeps `status.network` of nodes, and sends the stage of encryption. Version 0.1.1 does neither.
     #[prost(bool, tag = "21")]
     pub knows_encryption: bool,
+    /// Its time when it wrote the summary, milliseconds since 1970. Earlier releases write none.
+    #[prost(int64, tag = "30")]
+    pub written_ms: i64,
+    /// Why it cannot save its scheduled snapshots.
+    #[prost(message, optional, tag = "31")]
+    pub snapshot_failure: Option<ServerFailure>,
+    /// Why it cannot renew its certificate or the logins that it writes.
+    #[prost(message, optional, tag = "32")]
+    pub renewal_failure: Option<ServerFailure>,
+}
+
+/// Work of an API server that keeps failing.
+#[derive(Clone, PartialEq, Eq, Message)]
+pub struct ServerFailure {
+    /// The time of the first failure in a row, seconds since 1970.
+    #[prost(int64, tag = "1")]
+    pub since_s: i64,
+    /// The reason of the last one.
+    #[prost(string, tag = "2")]
+    pub reason: String,
 }
 
 /// The record in the store that says which API server holds a node's session. That server writes it when the session

@@ -347,6 +347,14 @@ fn news_are_what_has_happened_since() {
 }
 
 #[test]
+fn a_search_in_several_steps_finds_each_object_once() {
+    let cache = cache(Limits::default());
+    cache.apply((11..2_111).map(|revision| put(revision, &format!("{revision:04}"), "", "x")).collect(), 2_110);
+    let found = cache.all_where(Kind::Pod, |entry| entry.revision > 20);
+    assert!(found.iter().map(|entry| entry.revision).eq(21..2_111));
+}
+
+#[test]
 fn each_kind_has_the_revision_of_its_last_change() {
     let cache = cache(Limits::default());
     cache.apply(vec![put(11, "a", "", "x"), gone(12, "a")], 13);

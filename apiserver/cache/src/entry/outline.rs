@@ -30,6 +30,8 @@ pub struct Outline {
     pub node: Box<str>,
     /// Whether the object is a pod whose node has reported its containers.
     pub has_container_statuses: bool,
+    /// See [`Outline::is_calm`].
+    pub is_calm_pod: bool,
     /// Whether the object is a pod with a volume of the type `ephemeral`.
     pub has_ephemeral_volumes: bool,
     /// The ConfigMaps, Secrets and volume claims that a bound pod refers to.
@@ -80,6 +82,16 @@ impl Standing {
 }
 
 impl Outline {
+    /// Whether a pod runs, and it and all its containers are ready without a restart. Only its status counts.
+    pub fn is_calm(pod: &Pod) -> bool {
+        let status = pod.status();
+        let mut containers = status.init_container_statuses.iter().chain(&status.container_statuses);
+        status.phase == "Running"
+            && pod.condition_true("Ready")
+            && containers.all(|container| container.ready && container.restart_count == 0)
+            && status.helpers.iter().all(|helper| helper.ready && helper.restarts == 0)
+    }
+
     /// The outline of an object.
     pub fn of(object: &Object) -> Outline {
         let (meta, bound) = (object.meta(), object.as_pod().filter(|pod| pod.node_name().is_some()));
@@ -92,6 +104,7 @@ impl Outline {
             is_terminating: meta.deletion_timestamp.is_some(),
             node: bound.and_then(|pod| pod.node_name()).unwrap_or_default().into(),
             has_container_statuses: object.as_pod().is_some_and(|pod| !pod.status().container_statuses.is_empty()),
+            is_calm_pod: object.as_pod().is_some_and(Outline::is_calm),
             has_ephemeral_volumes: object
                 .as_pod()
                 .is_some_and(|pod| pod.spec().volumes.iter().any(|volume| volume.ephemeral.is_some())),

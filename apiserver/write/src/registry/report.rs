@@ -35,7 +35,8 @@ impl UsualReport {
         let standing = Some(Standing::of(&pod)?);
         let value = pod_bytes::with_status(&entry.inner, pod.status())?;
         let has_container_statuses = !pod.status().container_statuses.is_empty();
-        let outline = Outline { standing, has_container_statuses, ..Outline::clone(&entry.outline) };
+        let is_calm_pod = Outline::is_calm(&pod);
+        let outline = Outline { standing, has_container_statuses, is_calm_pod, ..Outline::clone(&entry.outline) };
         if let Some(expected) = expected {
             debug_assert_eq!(Object::decode_inner(Kind::Pod, &value).as_ref(), Ok(&expected));
             debug_assert_eq!(outline, Outline::of(&expected));
