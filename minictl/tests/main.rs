@@ -4,15 +4,19 @@
 mod support;
 
 // Tests.
+mod alarms;
 mod claim_data;
 mod cli;
 mod compose;
 mod gateway;
+mod gone_pods;
 mod help;
 mod images;
 mod kubectl;
 mod network;
+mod problems;
 mod releases;
 mod restore;
 mod sidecars;
 mod terminal;
+mod ui;

@@ -18,11 +18,11 @@ use minipod_client::ClientError;
 
 use crate::args::DryRun;
 use crate::commands::{
-    address, api_resources, apply, attach, auth, autoscale, backup, check, completion, compose, config, cordon, cp,
-    create, debug, delete, demo, describe, down, drain, edit, events, evict, exec, explain, expose, fit, gateway, get,
-    image, init, join, kubeconfig, label, logs, network, node, patch, port_forward, replace, resize, rollout,
-    run as run_pod, scale, secrets, store, taint, timeline, token, top, uninstall, up, version, volume, wait, wake,
-    why,
+    address, alarms, api_resources, apply, attach, auth, autoscale, backup, check, completion, compose, config, cordon,
+    cp, create, debug, delete, demo, describe, down, drain, edit, events, evict, exec, explain, expose, fit, gateway,
+    get, image, init, join, kubeconfig, label, logs, network, node, patch, port_forward, problems, replace, resize,
+    rollout, run as run_pod, scale, secrets, store, taint, timeline, token, top, ui, uninstall, up, version, volume,
+    wait, wake, why,
 };
 use crate::connection::{self, ConnectionArgs};
 use crate::console;
@@ -89,8 +89,15 @@ enum Command {
     /// Manage the gateway, which serves Ingresses and Gateways: its settings, its host names and its CA.
     #[command(subcommand)]
     Gateway(gateway::GatewayCommand),
+    /// Show what is wrong in the cluster: since when, why, and the command that helps.
+    Problems(problems::ProblemsArgs),
+    /// Send a message to a webhook, Slack or ntfy when a problem begins and when it ends, or call a heartbeat.
+    #[command(subcommand)]
+    Alarms(alarms::AlarmsCommand),
     /// Say why a pod, a workload, a Service, a Sidecar or a URL does not work, and where the data of a claim is.
     Why(why::WhyArgs),
+    /// Serve a page for your browser that shows the cluster, its apps and its problems. It only reads.
+    Ui(ui::UiArgs),
     /// Show how long each stage of a pod's start took, in milliseconds.
     Timeline(timeline::TimelineArgs),
     /// Show how much CPU and memory pods or nodes use now.
@@ -165,6 +172,24 @@ enum Command {
     #[command(subcommand)]
     Store(store::StoreCommand),
     /// Check that the API, the store and the nodes' kernels agree. It changes nothing.
+    ///
+    /// It prints a line for each rule that a healthy cluster keeps. A rule holds, is broken, or is unchecked because a
+    /// part did not answer. The exit code is 1 if a rule is broken. A letter names each rule:
+    ///
+    ///   S  single     no pod that may move to another node has processes on two nodes
+    ///   D  durable    all members of the store and all API servers have the same data
+    ///   C  converged  all nodes and members answer, and they have taken up each pod and each deletion
+    ///   O  orphans    nothing is left on a node of a pod that is gone
+    ///   I  init       no container has started before its init containers had succeeded
+    ///   A  alive      each container that is shown as running has a process
+    ///   B  bounded    no node is short of memory or disk, no agent leaks, and the store is not full
+    ///   R  resources  the CPU and memory recorded for a node are the sum of its pods, and no port or address is shared
+    ///   N  network    the nodes reach each other's pods, and each Service has its ports
+    ///   V  volumes    no volume claim has lost its data
+    ///   E  equal      all API servers run with the cluster's settings
+    ///
+    /// The warnings are the list of `minictl problems`, and then advice. They do not change the exit code.
+    #[command(verbatim_doc_comment)]
     Check(check::CheckArgs),
     /// Start a cluster on this machine and leave it running (needs root, except with --no-nodes).
     Up(up::UpArgs),
@@ -273,7 +298,10 @@ async fn run(cli: Cli, called: Option<&OsString>) -> Result<(), CliError> {
             gateway::run(&connection::open_for_namespace(args)?, command).await
         }
         Command::Gateway(command) => gateway::run(&connect()?, command).await,
+        Command::Problems(options) => problems::run(&connect()?, options).await,
+        Command::Alarms(command) => alarms::run(&connect()?, command).await,
         Command::Why(options) => why::run(&connect()?, options).await,
+        Command::Ui(options) => ui::run(&connect()?, options).await,
         Command::Timeline(options) => timeline::run(&connect()?, options).await,
         Command::Top(command) => top::run(&connect()?, command).await,
         Command::Fit(options) => fit::run(&connect()?, options).await,

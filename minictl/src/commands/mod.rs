@@ -3,6 +3,7 @@
 //! in `cordon.rs`.
 
 pub mod address;
+pub mod alarms;
 pub mod api_resources;
 pub mod apply;
 pub mod attach;
@@ -44,6 +45,7 @@ pub mod network;
 pub mod node;
 pub mod patch;
 pub mod port_forward;
+pub mod problems;
 pub mod replace;
 pub mod resize;
 pub mod rollout;
@@ -55,6 +57,7 @@ pub mod taint;
 pub mod timeline;
 pub mod token;
 pub mod top;
+pub mod ui;
 pub mod uninstall;
 pub mod up;
 pub mod version;

@@ -63,6 +63,13 @@ pub struct TopArgs {
     no_headers: bool,
 }
 
+/// A text that replaces the content of the terminal. It is cut to the terminal's height, because more lines would push
+/// the first ones, which matter most, off the screen.
+pub(super) fn one_screen(text: &str) -> String {
+    let height = usize::try_from(terminal::size().rows).ok().filter(|rows| *rows > 2).unwrap_or(usize::MAX);
+    std::iter::once(CLEAR_SCREEN).chain(text.split_inclusive('\n').take(height - 2)).collect()
+}
+
 /// Prints the table once, or repeatedly with `--watch`.
 pub async fn run(connection: &Connection, command: &TopCommand) -> Result<(), CliError> {
     let (kind, namespace, name, options, layout) = match command {
@@ -84,10 +91,7 @@ pub async fn run(connection: &Connection, command: &TopCommand) -> Result<(), Cl
         let table = usage::table(&report, layout, options.sort_by);
         let mut shown = if table.is_empty() { String::new() } else { table.render(!options.no_headers) };
         if is_redrawn {
-            // Cuts the table to the terminal's height. More lines would push the first ones, which matter most, off the
-            // screen.
-            let height = usize::try_from(terminal::size().rows).ok().filter(|rows| *rows > 2).unwrap_or(usize::MAX);
-            shown = std::iter::once(CLEAR_SCREEN).chain(shown.split_inclusive('\n').take(height - 2)).collect();
+            shown = one_screen(&shown);
         }
         print(&shown)?;
         let silent: Vec<_> = report.nodes.iter().filter(|node| !node.problem.is_empty()).collect();

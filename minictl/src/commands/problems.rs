@@ -1,0 +1,114 @@
+//! `problems`: shows the lasting faults of the cluster.
+
+use std::io::IsTerminal;
+use std::time::Duration;
+
+use clap::{Args, ValueEnum};
+use minipod_client::ClientError;
+use minipod_proto::manifest;
+use minipod_proto::v1::ProblemList;
+
+use super::top::one_screen;
+use crate::connection::Connection;
+use crate::console::{print, print_escaped, print_note, print_warning};
+use crate::error::CliError;
+use crate::view::problems::{PrintedList, is_all_clear, render};
+
+/// The pause between two requests of `--watch`.
+const PAUSE: Duration = Duration::from_secs(2);
+
+#[derive(Debug, Args)]
+pub struct ProblemsArgs {
+    /// In all namespaces that your login may see. This is the default; -n shows one namespace.
+    #[arg(short = 'A', long)]
+    all_namespaces: bool,
+    /// Print the list as data.
+    #[arg(short, long, value_name = "FORMAT")]
+    output: Option<ProblemsFormat>,
+    /// Print the list again whenever it changes.
+    #[arg(short, long)]
+    watch: bool,
+    /// For cron: print no text if there is no problem. Exit with 1 if there is one, or if the list may be incomplete.
+    #[arg(long, conflicts_with = "watch")]
+    check: bool,
+}
+
+#[derive(Debug, Clone, Copy, ValueEnum)]
+enum ProblemsFormat {
+    /// JSON.
+    Json,
+    /// YAML.
+    Yaml,
+}
+
+/// Prints the list once, or after each change with `--watch`.
+pub async fn run(connection: &Connection, options: &ProblemsArgs) -> Result<(), CliError> {
+    // The namespace of a context does not count, because it would hide problems from a user who has not asked for that.
+    let namespace = connection.scope(options.all_namespaces || !connection.has_namespace_flag);
+    let list = connection.client.problems(namespace).await.map_err(explain_old_server)?;
+    if options.watch {
+        return watch(connection, namespace, options.output, list).await;
+    }
+    if options.output.is_some() || !(options.check && is_all_clear(&list)) {
+        print_list(&list, namespace, options.output)?;
+    }
+    if options.check {
+        return if is_all_clear(&list) { Ok(()) } else { Err(CliError::Exit(1)) };
+    }
+    if list.lacks_alarm_target && options.output.is_none() {
+        print_note!("to get a message for each new problem: minictl alarms add NAME URL");
+    }
+    Ok(())
+}
+
+fn explain_old_server(error: ClientError) -> CliError {
+    match error {
+        ClientError::Unsupported { .. } => CliError::failed(
+            "this API server is too old to list problems",
+            "upgrade it; until then try `minictl get pods -A` and `minictl check`",
+        ),
+        other => other.into(),
+    }
+}
+
+fn print_list(list: &ProblemList, namespace: &str, format: Option<ProblemsFormat>) -> Result<(), CliError> {
+    let data = || serde_json::json!(PrintedList::of(list));
+    match format {
+        None => print(&render(list, namespace)),
+        Some(ProblemsFormat::Json) => print_escaped(&format!("{:#}\n", data())),
+        Some(ProblemsFormat::Yaml) => print_escaped(&manifest::value_to_yaml(data())),
+    }
+}
+
+/// Goes on while no API server answers, and shows that as a doubt about the last list.
+async fn watch(
+    connection: &Connection,
+    namespace: &str,
+    format: Option<ProblemsFormat>,
+    mut list: ProblemList,
+) -> Result<(), CliError> {
+    let is_redrawn = format.is_none() && std::io::stdout().is_terminal();
+    let (mut shown, mut is_answering) = (None, true);
+    loop {
+        let content = Some(ProblemList { now: None, ..list.clone() });
+        if is_redrawn {
+            print(&one_screen(&render(&list, namespace)))?;
+        } else if content != shown {
+            if shown.is_some() && !matches!(format, Some(ProblemsFormat::Json)) {
+                print("---\n")?;
+            }
+            print_list(&list, namespace, format)?;
+        }
+        shown = content;
+        tokio::time::sleep(PAUSE).await;
+        match connection.client.problems(namespace).await {
+            Ok(newest) => (list, is_answering) = (newest, true),
+            Err(error) if !error.is_transient() => return Err(explain_old_server(error)),
+            Err(error) if std::mem::take(&mut is_answering) => {
+                print_warning!("{error}");
+                list.doubts = vec!["no API server answers".to_owned()];
+            }
+            Err(_) => {}
+        }
+    }
+}
