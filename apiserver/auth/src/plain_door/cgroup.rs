@@ -19,8 +19,7 @@ use std::{
 
 use minipod_component_base::lock;
 use minipod_fs::mountinfo;
-
-use super::kernel::ClientSocket;
+use minipod_socket_owner::ClientSocket;
 
 /// Id of the topmost cgroup. Kernels before 5.15 can give this id to sockets of all cgroups, once something has used
 /// the controllers net_cls or net_prio of version 1. So for this id, the search in /proc decides.

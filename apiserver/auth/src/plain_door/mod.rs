@@ -1,24 +1,21 @@
 //! Decides who may use the *plain port*, the API server's loopback port without TLS and login: only processes of root
 //! that are not in a pod.
 //!
-//! Call [`admits`] once, right after `accept`, and keep the answer for the life of the connection. `kernel` asks the
-//! kernel for the owner of the client's socket, `cgroup` finds out whether the client's process is in a pod, and
-//! `decide` is the rule.
+//! Call [`admits`] once, right after `accept`, and keep the answer for the life of the connection. The kernel names
+//! the owner of the client's socket, `cgroup` finds out whether the client's process is in a pod, and `decide` is the
+//! rule.
 //!
 //! Checking the owner alone is not enough, for two reasons. When a client has already closed its socket, the kernel
 //! names user 0 as the owner. And root in a pod that uses the machine's network is user 0 too.
 
 mod cgroup;
-mod kernel;
 #[cfg(test)]
 mod tests;
 
 use std::{io, net::IpAddr};
 
-use netlink_packet_sock_diag::constants::TCP_ESTABLISHED;
+use minipod_socket_owner::{ClientSocket, client_socket};
 use tokio::{net::TcpStream, task};
-
-use self::kernel::ClientSocket;
 
 /// The plain port does not serve this client. The text is for the client.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -51,7 +48,7 @@ pub async fn admits(stream: &TcpStream) -> Result<(), Refused> {
     let unknown = |error: &dyn ToString| Refused(Reason::Unknown(error.to_string()));
     let client = stream.peer_addr().map_err(|error| unknown(&error))?;
     let server = stream.local_addr().map_err(|error| unknown(&error))?;
-    let check = move || decide(client.ip(), kernel::client_socket(client, server), cgroup::is_outside_of_pods);
+    let check = move || decide(client.ip(), client_socket(client, server), cgroup::is_outside_of_pods);
     task::spawn_blocking(check).await.map_err(|error| unknown(&error))?.map_err(Refused)
 }
 
@@ -66,10 +63,7 @@ fn decide(
         return Err(Reason::Remote(client));
     }
     let unknown = |error: io::Error| Reason::Unknown(error.to_string());
-    // A closed socket has no inode. The state is checked too: if the client is gone, the kernel may describe a socket
-    // that listens on the client's address instead.
-    let is_open = |socket: &ClientSocket| socket.state == TCP_ESTABLISHED && socket.inode != 0;
-    let socket = socket.map_err(unknown)?.filter(is_open).ok_or(Reason::Closed)?;
+    let socket = socket.map_err(unknown)?.filter(ClientSocket::is_open).ok_or(Reason::Closed)?;
     if socket.uid != 0 {
         return Err(Reason::User(socket.uid));
     }

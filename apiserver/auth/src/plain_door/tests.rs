@@ -10,7 +10,7 @@ use std::{
     time::Duration,
 };
 
-use netlink_packet_sock_diag::constants::TCP_LISTEN;
+use netlink_packet_sock_diag::constants::{TCP_ESTABLISHED, TCP_LISTEN};
 use tokio::{net::TcpListener, time::timeout};
 
 use super::*;
@@ -113,7 +113,7 @@ async fn accept(listener: &TcpListener) -> TcpStream {
 
 fn socket_of(accepted: &TcpStream) -> ClientSocket {
     let (client, server) = (accepted.peer_addr().expect("a client"), accepted.local_addr().expect("an address"));
-    kernel::client_socket(client, server).expect("ask the kernel").expect("the client is there")
+    client_socket(client, server).expect("ask the kernel").expect("the client is there")
 }
 
 /// A process that is connected until this value is dropped.

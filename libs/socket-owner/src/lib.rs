@@ -1,4 +1,5 @@
 //! Asks the kernel for the socket at the other end of a TCP connection within this machine (sock_diag(7)).
+#![forbid(unsafe_code)]
 
 use std::{
     io,
@@ -8,7 +9,7 @@ use std::{
 use netlink_packet_core::{NLM_F_REQUEST, NetlinkHeader, NetlinkMessage, NetlinkPayload, Nla as _};
 use netlink_packet_sock_diag::{
     SockDiagMessage,
-    constants::{AF_INET, AF_INET6, IPPROTO_TCP},
+    constants::{AF_INET, AF_INET6, IPPROTO_TCP, TCP_ESTABLISHED},
     inet::{ExtensionFlags, InetRequest, InetResponse, SocketId, StateFlags, nlas::Nla},
 };
 use netlink_sys::{Socket, SocketAddr as NetlinkAddr, protocols::NETLINK_SOCK_DIAG};
@@ -22,22 +23,31 @@ const ANSWER_BYTES: usize = 4 << 10;
 
 /// The kernel's description of a client's socket.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) struct ClientSocket {
+pub struct ClientSocket {
     /// State of the TCP connection, `TCP_*` of linux/tcp_states.h.
-    pub(super) state: u8,
+    pub state: u8,
     /// The owner's user id, as seen from this process's user namespace.
-    pub(super) uid: u32,
+    pub uid: u32,
     /// The socket's inode, as in the links `socket:[INODE]` in `/proc/PID/fd`; 0 if no process has the socket any more.
-    pub(super) inode: u32,
+    pub inode: u32,
     /// Id of the cgroup (version 2) of the process that made the socket. Kernels before 5.7 do not tell it.
-    pub(super) cgroup: Option<u64>,
+    pub cgroup: Option<u64>,
+}
+
+impl ClientSocket {
+    /// Whether a process still has the connection. Only then `uid` counts: the kernel names user 0 for a closed socket.
+    #[must_use]
+    pub fn is_open(&self) -> bool {
+        // If the client is gone, the kernel may describe a socket that listens on the client's address instead.
+        self.state == TCP_ESTABLISHED && self.inode != 0
+    }
 }
 
 /// Finds the client's socket by the two addresses of a connection. `None` if there is none in this network namespace.
 ///
 /// # Errors
 /// An error of netlink, or an answer that is not understood.
-pub(super) fn client_socket(client: SocketAddr, server: SocketAddr) -> io::Result<Option<ClientSocket>> {
+pub fn client_socket(client: SocketAddr, server: SocketAddr) -> io::Result<Option<ClientSocket>> {
     let mut socket = Socket::new(NETLINK_SOCK_DIAG)?;
     socket.bind_auto()?;
     socket.connect(&NetlinkAddr::new(0, 0))?;
