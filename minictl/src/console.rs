@@ -1,6 +1,8 @@
 //! The output of all commands. Data goes to standard output, and so do progress messages. Errors, warnings and
 //! questions go to standard error.
 
+use std::cell::RefCell;
+use std::fmt;
 use std::io::{IsTerminal, Write};
 
 use minipod_proto::manifest;
@@ -12,11 +14,10 @@ use crate::error::CliError;
 use crate::objects;
 use crate::view::{table::Table, text};
 
-/// Prints a line on standard error. Ignores errors, because there is no other place to report them.
+/// Prints a line on standard error.
 macro_rules! print_stderr {
     ($($words:tt)*) => {{
-        use std::io::Write as _;
-        let _ = writeln!(std::io::stderr(), $($words)*);
+        $crate::console::write_stderr(format_args!($($words)*));
     }};
 }
 
@@ -43,6 +44,23 @@ macro_rules! print_note {
 }
 
 pub(crate) use {print_note, print_progress, print_stderr, print_warning};
+
+tokio::task_local! {
+    /// The lines of [`collect_stderr`].
+    static COLLECTED: RefCell<Vec<String>>;
+}
+
+/// Writes a line to standard error. Ignores errors, because there is no other place to report them.
+pub fn write_stderr(line: fmt::Arguments<'_>) {
+    if COLLECTED.try_with(|lines| lines.borrow_mut().push(line.to_string())).is_err() {
+        let _ = writeln!(std::io::stderr(), "{line}");
+    }
+}
+
+/// Runs `work`, and returns its notes and warnings instead of printing them.
+pub async fn collect_stderr<T>(work: impl Future<Output = T>) -> (T, Vec<String>) {
+    COLLECTED.scope(RefCell::default(), async { (work.await, COLLECTED.with(RefCell::take)) }).await
+}
 
 /// Moves the cursor to the beginning of its line, and erases the line (ECMA-48, EL).
 pub const ERASE_LINE: &str = "\r\x1b[K";

@@ -201,12 +201,14 @@ impl Shared {
     async fn get(&self, request: Request<GetRequest>) -> Answer<Object> {
         let request = request.into_inner();
         let state = self.call("get")?;
+        state.check_reading(&request.namespace)?;
         find(&state, kind_of(&request.kind)?, &key_of(&request.namespace, &request.name)).map(Response::new)
     }
 
     async fn list(&self, request: Request<ListRequest>) -> Answer<ListResponse> {
         let request = request.into_inner();
         let mut state = self.call("list")?;
+        state.check_reading(&request.namespace)?;
         let selection =
             Selection::new(&request.kind, &request.namespace, &request.label_selector, &request.field_selector)?;
         // The token is `REVISION:OFFSET`: the revision of the first page, and the number of objects in the earlier
@@ -345,6 +347,7 @@ impl Shared {
             Selection::new(&request.kind, &request.namespace, &request.label_selector, &request.field_selector)?;
         let (mut cursor, epoch, first) = {
             let state = self.call("watch")?;
+            state.check_reading(&request.namespace)?;
             if request.revision != 0 && request.revision < state.compacted {
                 let text =
                     format!("revision {} is compacted away; the oldest is {}", request.revision, state.compacted);

@@ -1,1 +1,208 @@
+// Exchanges the key for the token, and keeps #view up to date. minictl makes all HTML.
 "use strict";
+
+const REFRESH_MS = 2000;
+// While a part loads, the first refreshes come sooner.
+const HURRY_MS = 400;
+const HURRIED_REFRESHES = 8;
+// minictl waits for no slow part, so a longer silence means that it is gone or stopped.
+const ANSWER_MS = 8000;
+const COPIED_MS = 2000;
+
+const view = document.getElementById("view");
+const address = location.pathname + location.search;
+
+// The storage of an origin belongs to one port. A cookie would go to all ports of loopback.
+// A browser may forbid the storage. The token then lasts for one view.
+function storage(area, name) {
+  let own = null;
+  return {
+    get() { try { return window[area].getItem(name); } catch { return own; } },
+    set(value) { try { window[area].setItem(name, value); } catch { own = value; } },
+  };
+}
+
+const token = storage("localStorage", "token");
+const scrollPosition = storage("sessionStorage", "scroll " + address);
+
+// ---------------------------------------------------------------------------------------- updates of the document
+
+// Nodes with equal names are matched in their order.
+function nameOf(node) {
+  return node.nodeName + " " + (node.nodeType === Node.ELEMENT_NODE ? node.id || node.dataset.key || "" : "");
+}
+
+function updateChildren(parent, model) {
+  const unmatched = new Map();
+  for (const child of [...parent.childNodes].reverse()) {
+    const name = nameOf(child);
+    if (!unmatched.has(name)) unmatched.set(name, []);
+    unmatched.get(name).push(child);
+  }
+  const children = [...model.childNodes].map((wanted) => {
+    const present = unmatched.get(nameOf(wanted))?.pop();
+    if (present) update(present, wanted);
+    return present ?? wanted;
+  });
+  for (const rest of unmatched.values()) rest.forEach((child) => child.remove());
+  // A node that moves loses its focus and its selection, so only a node at a wrong place moves.
+  let next = parent.firstChild;
+  for (const child of children) {
+    if (child === next) next = next.nextSibling;
+    else parent.insertBefore(child, next);
+  }
+}
+
+function update(node, model) {
+  if (node.nodeType !== Node.ELEMENT_NODE) {
+    if (node.nodeValue !== model.nodeValue) node.nodeValue = model.nodeValue;
+    return;
+  }
+  if (node.hasAttribute("data-follow") && hasSelection(node)) return;
+  const isUsers = (name) => name === "open" || name === "data-copied";
+  for (const { name } of [...node.attributes]) {
+    if (!isUsers(name) && !model.hasAttribute(name)) node.removeAttribute(name);
+  }
+  for (const { name, value } of model.attributes) {
+    if (!isUsers(name) && node.getAttribute(name) !== value) node.setAttribute(name, value);
+  }
+  updateChildren(node, model);
+}
+
+// A log rests while the user selects text in it. All else goes on, because it must never show an old state.
+function hasSelection(log) {
+  const selection = getSelection();
+  return !selection.isCollapsed && log.contains(selection.anchorNode);
+}
+
+function show(html) {
+  const model = document.createElement("template");
+  model.innerHTML = html;
+  const logs = () => [...view.querySelectorAll("[data-follow]")];
+  const scrolledUp = logs().filter((log) => log.scrollHeight - log.scrollTop - log.clientHeight > 4);
+  const focused = document.activeElement;
+  const focusedLink = focused.getAttribute("href");
+
+  updateChildren(view, model.content);
+
+  for (const log of logs()) {
+    if (!scrolledUp.includes(log)) log.scrollTop = log.scrollHeight;
+  }
+  if (document.activeElement !== focused) {
+    // A pod that fails moves into another list, where it has a new link.
+    const twin = focusedLink && [...view.querySelectorAll("a")].find((a) => a.getAttribute("href") === focusedLink);
+    (focused.isConnected ? focused : twin)?.focus({ preventScroll: true });
+  }
+  document.title = view.querySelector("[data-title]")?.dataset.title ?? "minipod";
+}
+
+// The browser scrolls before the view is there. So the script does it again, until all has loaded or the user acts.
+let isArriving = true;
+
+function scrollToStart() {
+  const type = performance.getEntriesByType("navigation")[0]?.type;
+  const position = type === "reload" || type === "back_forward" ? scrollPosition.get() : null;
+  if (position !== null) scrollTo(0, Number(position));
+  else if (location.hash) document.getElementById(location.hash.slice(1))?.scrollIntoView();
+}
+
+// Shows one of the notices "ended", "key" and "locked", or none.
+function notice(shown) {
+  for (const name of ["ended", "key", "locked"]) document.getElementById("notice-" + name).hidden = name !== shown;
+  document.documentElement.toggleAttribute("data-stale", shown === "ended");
+  if (shown === "key" || shown === "locked") view.replaceChildren();
+}
+
+// ------------------------------------------------------------------------------------------------------- requests
+
+// The text of the answer, or null if minictl refuses the secret.
+async function ask(path, secret) {
+  const headers = { Authorization: "Bearer " + secret };
+  const answer = await fetch(path, { headers, credentials: "omit", signal: AbortSignal.timeout(ANSWER_MS) });
+  if (answer.status === 401) return null;
+  if (!answer.ok) throw new Error(answer.statusText);
+  return answer.text();
+}
+
+let key = null;
+let hadKey = false;
+
+function takeKey() {
+  const found = location.hash.match(/^#key=(\w*)/);
+  if (!found) return;
+  [key, hadKey] = [found[1], true];
+  history.replaceState(null, "", address);
+}
+
+let refreshes = 0;
+let shownAt = 0;
+
+// Returns the time until the next refresh, or null if the page needs a new key first.
+async function refreshOnce() {
+  if (key !== null) {
+    const granted = await ask("/session", key);
+    if (granted !== null) token.set(granted);
+    key = null;
+  }
+  const html = token.get() === null ? null : await ask("/view" + address, token.get());
+  if (html === null) {
+    notice(hadKey ? "key" : "locked");
+    return null;
+  }
+  show(html);
+  notice(null);
+  [hadKey, shownAt] = [false, Date.now()];
+  const hurries = ++refreshes <= HURRIED_REFRESHES && view.querySelector("[data-loading]") !== null;
+  if (isArriving) scrollToStart();
+  isArriving &&= hurries;
+  return hurries ? HURRY_MS : REFRESH_MS;
+}
+
+let timer = null;
+let isRefreshing = false;
+
+async function refresh() {
+  clearTimeout(timer);
+  // A tab in the background uses its key at once, because the key expires.
+  if (isRefreshing || (document.hidden && key === null)) return;
+  if (shownAt > 0 && Date.now() - shownAt > ANSWER_MS) document.documentElement.toggleAttribute("data-stale", true);
+  isRefreshing = true;
+  const pause = await refreshOnce().catch(() => {
+    notice("ended");
+    return REFRESH_MS;
+  });
+  isRefreshing = false;
+  if (pause !== null || key !== null) timer = setTimeout(refresh, pause ?? 0);
+}
+
+async function copy(button) {
+  await navigator.clipboard.writeText(button.dataset.copy);
+  const announcer = document.getElementById("announce");
+  button.toggleAttribute("data-copied", true);
+  announcer.textContent = "Copied";
+  setTimeout(() => {
+    button.removeAttribute("data-copied");
+    announcer.textContent = "";
+  }, COPIED_MS);
+}
+
+view.addEventListener("click", (event) => {
+  const button = event.target.closest("[data-copy]");
+  // Without the right to the clipboard, the user can copy the selected command.
+  if (button) copy(button).catch(() => getSelection().selectAllChildren(button.querySelector("code") ?? button));
+});
+for (const type of ["wheel", "keydown", "pointerdown"]) {
+  addEventListener(type, () => (isArriving = false), { passive: true });
+}
+addEventListener("pagehide", () => scrollPosition.set(String(scrollY)));
+document.addEventListener("visibilitychange", refresh);
+// Another tab has got a token.
+addEventListener("storage", refresh);
+// An address that differs only in its key loads no document.
+addEventListener("hashchange", () => {
+  takeKey();
+  refresh();
+});
+
+takeKey();
+refresh();

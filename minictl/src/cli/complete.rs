@@ -48,6 +48,8 @@ fn values_of(command: &str, id: &str) -> Option<Values> {
         (_, "node" | "nodes") => Values::Names(Kind::Node),
         ("volume" | "backup", "claim" | "claims" | "exclude_claim") => Values::Names(Kind::PersistentVolumeClaim),
         ("backup", "destination" | "name") => Values::Destinations,
+        ("alarms", "target") => Values::Names(Kind::AlarmTarget),
+        ("alarms", "namespaces") => Values::Names(Kind::Namespace),
         ("backup", "plan") => Values::BackupPlans,
         ("backup", "namespaces" | "exclude_namespace" | "into_namespace") => Values::Names(Kind::Namespace),
         (_, "namespace") | ("gateway", "owner") => Values::Names(Kind::Namespace),

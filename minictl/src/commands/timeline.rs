@@ -25,13 +25,7 @@ pub struct TimelineArgs {
 pub async fn run(connection: &Connection, options: &TimelineArgs) -> Result<(), CliError> {
     let name = targets::pod_name(&options.pod)?;
     let pod: Pod = connection.client.get(&connection.namespace, name).await?;
-    let request = TimelineRequest { namespace: pod.namespace().into(), pod: name.into(), uid: pod.uid().into() };
-    let recorded = match connection.client.timeline(request).await {
-        Err(ClientError::Unsupported { .. }) => {
-            Timeline { node_problem: "the API server is too old to ask the node".into(), ..Timeline::default() }
-        }
-        answer => answer?,
-    };
+    let recorded = recorded(connection, &pod).await?;
     if let Some(note) = timeline::note(&pod, &recorded) {
         print_note!("{note}");
     }
@@ -39,5 +33,16 @@ pub async fn run(connection: &Connection, options: &TimelineArgs) -> Result<(), 
     match options.output {
         Some(JsonFormat::Json) => print(&timeline::json(&pod, &rows)),
         None => print(&timeline::table(&pod, &rows, minipod_clock::now().into())),
+    }
+}
+
+/// The times that the API server and the pod's node have recorded.
+pub async fn recorded(connection: &Connection, pod: &Pod) -> Result<Timeline, CliError> {
+    let request = TimelineRequest { namespace: pod.namespace().into(), pod: pod.name().into(), uid: pod.uid().into() };
+    match connection.client.timeline(request).await {
+        Err(ClientError::Unsupported { .. }) => {
+            Ok(Timeline { node_problem: "the API server is too old to ask the node".into(), ..Timeline::default() })
+        }
+        answer => Ok(answer?),
     }
 }

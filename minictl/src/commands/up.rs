@@ -171,6 +171,7 @@ pub fn usage(cluster: &LocalCluster, images: &[String], ports: Option<SitePorts>
         lines.push(format!("alias minictl={}", own.display()));
     }
     lines.push("minictl get nodes".to_owned());
+    lines.push("minictl ui   # shows the cluster in your browser".to_owned());
     if images.iter().any(|image| image.starts_with("minipod.local/busybox")) {
         let example = built_in::examples(programs).join("helloworld.yaml");
         lines.push(format!("minictl apply -f {}   # needs no registry", example.display()));

@@ -6,7 +6,7 @@ use std::collections::BTreeSet;
 use clap::Args;
 use minipod_client::Query;
 use minipod_proto::v1::{Event, Explanation, Node, Pod, Time};
-use minipod_proto::{Kind, node_loss, sidecars};
+use minipod_proto::{Kind, Resource, node_loss, sidecars};
 
 use super::{events, scale::SCALABLE};
 use crate::args::ExplanationFormat;
@@ -40,22 +40,32 @@ pub async fn run(connection: &Connection, options: &WhyArgs) -> Result<(), CliEr
         return match crate::sites::Served::parse(&options.pod) {
             Some(served) => super::why_route::object(connection, served).await,
             None if options.pod.contains("://") => super::why_route::url(connection, &options.pod).await,
-            None => explain_workload(connection, &options.pod).await,
+            None => print(&of_object(connection, &options.pod).await?),
         };
     };
     let pod = match connection.client.get::<Pod>(&connection.namespace, name).await {
         Err(error) if error.is_not_found() && options.output != Some(ExplanationFormat::Json) => {
             let set = sleepers::set_of(connection, &connection.namespace, name).await.filter(Sleeper::lacks_pods);
-            return explain_workload(connection, &set.ok_or(error)?.name()).await;
+            return print(&of_object(connection, &set.ok_or(error)?.name()).await?);
         }
         pod => pod?,
     };
+    print(&of_pod(connection, &pod, options.output).await?)?;
+    if options.output == Some(ExplanationFormat::Json) {
+        return Ok(());
+    }
+    // The user can read the first part while a slow node answers for the second.
+    print(&surroundings_of_pod(connection, &pod).await)
+}
+
+/// The state of a pod, with its reasons and its events.
+pub async fn of_pod(connection: &Connection, pod: &Pod, output: Option<ExplanationFormat>) -> Result<String, CliError> {
     let answer = match pod.node_name() {
-        None => connection.client.explain(&connection.namespace, name).await,
+        None => connection.client.explain(pod.namespace(), pod.name()).await,
         Some(node) => Ok(Explanation { state: format!("bound to {node}"), ..Explanation::default() }),
     };
-    let answer = match (answer, options.output) {
-        (Ok(answer), Some(ExplanationFormat::Json)) => return print(&explanation::json(&answer)),
+    let answer = match (answer, output) {
+        (Ok(answer), Some(ExplanationFormat::Json)) => return Ok(explanation::json(&answer)),
         (Ok(answer), _) => Some(answer),
         (Err(error), Some(_)) => return Err(error.into()),
         (Err(error), None) => {
@@ -65,7 +75,7 @@ pub async fn run(connection: &Connection, options: &WhyArgs) -> Result<(), CliEr
         }
     };
     let events = events::readable(connection, &pod.clone().into()).await?;
-    let is_wide = options.output == Some(ExplanationFormat::Wide);
+    let is_wide = output == Some(ExplanationFormat::Wide);
     let reasons = match pod.node_name() {
         None => {
             let lacks = super::why_nodes::lacks(connection, answer.as_ref()).await;
@@ -73,17 +83,24 @@ pub async fn run(connection: &Connection, options: &WhyArgs) -> Result<(), CliEr
         }
         // The pod has ended, so the state of its node does not matter.
         Some(_) if pod.is_terminal() => None,
-        Some(node) => Some(node_problems(connection, &pod, node).await?),
+        Some(node) => Some(node_problems(connection, pod, node).await?),
     };
-    let reasons = super::why_placement::with_lost_claims(connection, &pod, reasons).await;
-    print(&why::why(&pod, reasons.as_deref(), &events, minipod_clock::now().into()))?;
-    print_lines(&super::why_sleep::clients(connection, std::slice::from_ref(&pod)).await)?;
-    print_lines(&loaded_images::explain_waits(&connection.client, std::slice::from_ref(&pod)).await)?;
-    print_lines(&super::why_claims::of_pod(connection, &pod).await)
+    let reasons = super::why_placement::with_lost_claims(connection, pod, reasons).await;
+    Ok(why::why(pod, reasons.as_deref(), &events, minipod_clock::now().into()))
 }
 
-/// Prints the state of a workload, an autoscaler, a Service or a Sidecar, and the problems of its pods.
-async fn explain_workload(connection: &Connection, word: &str) -> Result<(), CliError> {
+/// The rest of a pod's explanation: the clients that keep it awake, the images that it waits for, and its claims.
+pub async fn surroundings_of_pod(connection: &Connection, pod: &Pod) -> String {
+    let (clients, images, claims) = tokio::join!(
+        super::why_sleep::clients(connection, std::slice::from_ref(pod)),
+        loaded_images::explain_waits(&connection.client, std::slice::from_ref(pod)),
+        super::why_claims::of_pod(connection, pod),
+    );
+    joined(&[clients, images, claims].concat())
+}
+
+/// The state of a workload, an autoscaler, a Service or a Sidecar, and the problems of its pods. `word` is `KIND/NAME`.
+pub async fn of_object(connection: &Connection, word: &str) -> Result<String, CliError> {
     let others = [Kind::DaemonSet, Kind::Job, Kind::CronJob, Kind::HorizontalPodAutoscaler, Kind::Service, Kind::Pod];
     let named = targets::OneObjectArgs { object: vec![word.to_owned()] };
     let without_pods = [Kind::PersistentVolumeClaim, Kind::Node, Kind::APIService];
@@ -91,11 +108,9 @@ async fn explain_workload(connection: &Connection, word: &str) -> Result<(), Cli
     let (kind, object) = named.get(connection, &kinds.concat()).await?;
     if let Some(node) = object.as_node() {
         let name = &object.meta().name;
-        if node.is_ready() {
-            print_lines(&[format!("node {name} is ready")])?;
-        }
-        print(&why::node_problems(name, Some(node), minipod_clock::now().into()))?;
-        return print(&unusual_paths(connection, node, Weight::Note).await);
+        let ready = if node.is_ready() { joined(&[format!("node {name} is ready")]) } else { String::new() };
+        let problems = why::node_problems(name, Some(node), minipod_clock::now().into());
+        return Ok(ready + &problems + &unusual_paths(connection, node, Weight::Note).await);
     }
     if let Some(claim) = object.as_claim() {
         let mut lines = super::why_claims::of_claim(connection, claim).await;
@@ -106,16 +121,16 @@ async fn explain_workload(connection: &Connection, word: &str) -> Result<(), Cli
             let pods = connection.client.list::<Pod>(&Query::namespace(&connection.namespace)).await;
             lines.extend(why_held::claim_deletion(claim, &pods.map(|list| list.items).unwrap_or_default()));
         }
-        return print_lines(&lines);
+        return Ok(joined(&lines));
     }
     if kind == Kind::APIService {
-        return print_lines(&[why_workload::api_service(&object)]);
+        return Ok(joined(&[why_workload::api_service(&object)]));
     }
     if let Some(found) = objects::sidecar(&object)? {
-        return print_lines(&sidecar::why::lines(&found));
+        return Ok(joined(&sidecar::why::lines(&found)));
     }
     if why_held::CONTAINERS.contains(&kind) {
-        return print_lines(&why_held::deletion(kind, &object));
+        return Ok(joined(&why_held::deletion(kind, &object)));
     }
     let mut pods = Vec::new();
     if let Some(selector) = fields::pod_selector(&object) {
@@ -134,7 +149,7 @@ async fn explain_workload(connection: &Connection, word: &str) -> Result<(), Cli
     lines.extend(super::why_placement::one_node(connection, kind, &pods).await);
     lines.extend(cut_off_nodes(connection, &pods).await);
     lines.extend(loaded_images::explain_waits(&connection.client, &pods).await.iter().map(|line| format!("  {line}")));
-    print_lines(&lines)
+    Ok(joined(&lines))
 }
 
 /// The refusals that the ReplicaSets of a Deployment get. Empty if the user may not read events.
@@ -147,8 +162,8 @@ async fn refused_sets(connection: &Connection, deployment: &str) -> Vec<String> 
     refusals::lines(own, now.unix_ms())
 }
 
-fn print_lines(lines: &[String]) -> Result<(), CliError> {
-    print(&lines.iter().map(|line| format!("{}\n", text::line(line))).collect::<String>())
+fn joined(lines: &[String]) -> String {
+    lines.iter().map(|line| format!("{}\n", text::line(line))).collect()
 }
 
 /// A line for each problem of the network on the nodes of some pods. Leaves out nodes that the user may not read.

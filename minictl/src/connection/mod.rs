@@ -213,6 +213,12 @@ impl Connection {
         if all_namespaces { "" } else { &self.namespace }
     }
 
+    /// The same connection for another namespace.
+    #[must_use]
+    pub fn in_namespace(&self, namespace: &str) -> Connection {
+        Connection { namespace: namespace.to_owned(), ..self.clone() }
+    }
+
     /// Reads an object of the command's namespace, or of a kind without namespaces.
     pub async fn get(&self, kind: Kind, name: &str) -> Result<Object, ClientError> {
         self.client.get_object(kind, self.scope(!kind.namespaced()), name).await

@@ -23,10 +23,17 @@ pub fn published(entrance: &ServiceEntrance, service: &Service, node: &str) -> O
     Some(match protocol {
         PortProtocol::Udp => format!("{address} (UDP)"),
         PortProtocol::Sctp => format!("{address} (SCTP)"),
-        PortProtocol::Tcp if NOT_HTTP.contains(target) => address,
-        PortProtocol::Tcp if [443, 8443].contains(target) => format!("https://{address}/"),
-        PortProtocol::Tcp => format!("http://{address}/"),
+        PortProtocol::Tcp => url_if_http(address, *target),
     })
+}
+
+/// Makes a URL of a TCP address, unless the container's port `target` suggests another protocol.
+pub fn url_if_http(address: String, target: u16) -> String {
+    match target {
+        _ if NOT_HTTP.contains(&target) => address,
+        443 | 8443 => format!("https://{address}/"),
+        _ => format!("http://{address}/"),
+    }
 }
 
 /// Why a Service lacks a port, and whether it has each port on some node all the same.

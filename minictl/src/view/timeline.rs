@@ -4,6 +4,7 @@
 //! node has no record, the pod's status provides the end times of most of these stages.
 
 use minipod_component_base::trace;
+use minipod_page::{StageProgress as State, StartStage};
 use minipod_proto::Resource;
 use minipod_proto::v1::pod_stage::Kind;
 use minipod_proto::v1::{Container, ContainerStatus, MicroTime, Pod, PodStage, Time, Timeline};
@@ -12,19 +13,6 @@ use serde_json::{Value, json};
 use super::table::Table;
 use super::text;
 use crate::container_states::{status_of, waiting_state};
-
-/// How far a stage has come.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-enum State {
-    /// The stage has not begun.
-    #[default]
-    Ahead,
-    Running,
-    /// The stage has ended. Its times may be unknown.
-    Done,
-    /// The pod ended during the stage.
-    Aborted,
-}
 
 /// A stage of a pod's start.
 #[derive(Debug, Clone, Default)]
@@ -229,6 +217,20 @@ pub fn table(pod: &Pod, rows: &[Row], now: Time) -> String {
     format!("{heading}\n{}", table.render(true))
 }
 
+/// The stages for the page. A running stage lasts until `now`.
+pub fn stages(pod: &Pod, rows: Vec<Row>, now: Time) -> Vec<StartStage> {
+    let accepted = pod.meta().creation_timestamp;
+    let stages = rows.into_iter().map(|row| StartStage {
+        name: row.name.to_owned(),
+        container: row.container,
+        progress: row.state,
+        began_ms: milliseconds(accepted, row.began),
+        ended_ms: milliseconds(accepted, if row.state == State::Running { Some(now) } else { row.ended }),
+        detail: row.detail,
+    });
+    stages.collect()
+}
+
 /// The stages as JSON. Values that are not known are null.
 pub fn json(pod: &Pod, rows: &[Row]) -> String {
     let time = |time: Option<Time>| time.map(|time| MicroTime::from(time).to_string());
@@ -236,7 +238,12 @@ pub fn json(pod: &Pod, rows: &[Row]) -> String {
         json!({
             "stage": row.name,
             "container": row.container,
-            "state": format!("{:?}", row.state),
+            "state": match row.state {
+                State::Ahead => "Ahead",
+                State::Running => "Running",
+                State::Done => "Done",
+                State::Aborted => "Aborted",
+            },
             "began": time(row.began),
             "ended": time(row.ended),
             "atMs": milliseconds(pod.meta().creation_timestamp, row.ended),

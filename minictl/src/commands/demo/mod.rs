@@ -64,6 +64,7 @@ pub async fn run(options: &DemoArgs) -> Result<(), CliError> {
             print_progress!("\n==> take everything down");
             cluster.stop()?;
             print_progress!("    no process, mount, cgroup, namespace or file of it is left");
+            print_progress!("\n==> to see a cluster in your browser, run the demo with --keep, and then: minictl ui");
             Ok(())
         }
         Ok(Err(error)) | Err(error) => {

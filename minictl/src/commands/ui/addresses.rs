@@ -1,0 +1,316 @@
+//! Finds the addresses at which an app answers.
+
+use std::collections::BTreeMap;
+use std::rc::Rc;
+
+use minipod_api_types::{Ingress, IntOrString, Protocol, Service, ServiceType};
+use minipod_page::{AppAddress, Health, StateText};
+use minipod_proto::v1::{ExplainRouteRequest, Object};
+use minipod_routing::gateway_api::{ApiKind, GROUP};
+use serde::Deserialize;
+
+use super::board::ObjectSummary;
+use super::workloads::AppSummary;
+use crate::connection::Connection;
+use crate::error::CliError;
+use crate::local::SitePorts;
+use crate::resources::HttpResource;
+use crate::sites;
+use crate::targets::SelectArgs;
+use crate::view::entrances;
+
+/// A Service.
+pub struct ServiceSummary {
+    namespace: String,
+    name: String,
+    selector: BTreeMap<String, String>,
+    /// The addresses for clients outside of the cluster.
+    outer: Vec<String>,
+    /// The addresses for pods.
+    inner: Vec<String>,
+}
+
+impl ObjectSummary for ServiceSummary {
+    fn of(object: Object) -> Option<ServiceSummary> {
+        let (Service { spec, status, .. }, meta) = (Service::of(&object), object.meta());
+        let balancer = status.load_balancer.ingress.first();
+        let host = balancer.map(|balancer| if balancer.ip.is_empty() { &balancer.hostname } else { &balancer.ip });
+        let (mut outer, mut inner) = (Vec::new(), Vec::new());
+        for port in &spec.ports {
+            let is_tcp = port.protocol == Protocol::TCP;
+            let protocol = if is_tcp { String::new() } else { format!(" ({})", port.protocol) };
+            let target = if let IntOrString::Int(target @ 1..) = port.target_port() { *target } else { port.port };
+            outer.extend(match host {
+                Some(host) if is_tcp => {
+                    Some(entrances::url_if_http(format!("{host}:{}", port.port), target.try_into().unwrap_or(0)))
+                }
+                Some(host) => Some(format!("{host}:{}{protocol}", port.port)),
+                None => (spec.r#type == ServiceType::NodePort)
+                    .then(|| format!("port {} of each node{protocol}", port.node_port)),
+            });
+            inner.push(format!("{}.{}:{}{protocol}, for pods", meta.name, meta.namespace, port.port));
+        }
+        Some(ServiceSummary {
+            namespace: meta.namespace.clone(),
+            name: meta.name.clone(),
+            selector: spec.selector,
+            outer,
+            inner,
+        })
+    }
+}
+
+/// The routes of an Ingress or of an HTTPRoute.
+#[derive(Clone)]
+pub struct HostRoutes {
+    namespace: String,
+    /// Such as `ingress/shop`.
+    source: String,
+    routes: Vec<HostRoute>,
+}
+
+#[derive(Clone)]
+struct HostRoute {
+    host: String,
+    path: String,
+    service: String,
+}
+
+impl ObjectSummary for HostRoutes {
+    fn of(object: Object) -> Option<HostRoutes> {
+        let (spec, mut routes) = (Ingress::of(&object).spec, Vec::new());
+        for rule in &spec.rules {
+            routes.extend(
+                rule.http()
+                    .paths
+                    .iter()
+                    .map(|path| HostRoute::new(&rule.host, &path.path, &path.backend.service().name)),
+            );
+        }
+        routes.extend(spec.default_backend.iter().map(|backend| HostRoute::new("", "/", &backend.service().name)));
+        Some(HostRoutes::new(&object, "ingress", routes))
+    }
+}
+
+impl HostRoutes {
+    fn new(object: &Object, kind: &str, routes: Vec<HostRoute>) -> HostRoutes {
+        let meta = object.meta();
+        HostRoutes { namespace: meta.namespace.clone(), source: format!("{kind}/{}", meta.name), routes }
+    }
+}
+
+impl HostRoute {
+    fn new(host: &str, path: &str, service: &str) -> HostRoute {
+        // A path may be a pattern. Its plain beginning is a part of each URL that it matches.
+        let is_plain = |letter: char| letter.is_ascii_alphanumeric() || "/-_.~%".contains(letter);
+        let plain = path.split(|letter| !is_plain(letter)).next().unwrap_or_default().trim_end_matches('.');
+        let path = if plain.starts_with('/') { plain } else { "/" };
+        HostRoute { host: host.to_owned(), path: path.to_owned(), service: service.to_owned() }
+    }
+
+    fn url(&self, ports: Option<SitePorts>) -> String {
+        match self.host.as_str() {
+            "" => format!("{} of any host name", self.path),
+            host if host.starts_with('*') => format!("{host}{}", self.path),
+            host => sites::url(host, &self.path, ports),
+        }
+    }
+}
+
+#[derive(Default, Deserialize)]
+#[serde(default)]
+struct HttpRouteSpec {
+    hostnames: Vec<String>,
+    rules: Vec<HttpRouteRule>,
+}
+
+#[derive(Default, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+struct HttpRouteRule {
+    matches: Vec<HttpRouteMatch>,
+    backend_refs: Vec<HttpRouteBackend>,
+}
+
+#[derive(Default, Deserialize)]
+#[serde(default)]
+struct HttpRouteMatch {
+    path: HttpRoutePath,
+}
+
+#[derive(Default, Deserialize)]
+#[serde(default)]
+struct HttpRoutePath {
+    value: String,
+}
+
+#[derive(Default, Deserialize)]
+#[serde(default)]
+struct HttpRouteBackend {
+    name: String,
+    namespace: Option<String>,
+}
+
+/// The HTTPRoutes of the connection's namespace.
+pub async fn http_routes(connection: Connection) -> Result<Vec<HostRoutes>, CliError> {
+    let resource = HttpResource {
+        api_version: format!("{GROUP}/v1"),
+        plural: ApiKind::HttpRoute.plural().to_owned(),
+        kind: ApiKind::HttpRoute.name().to_owned(),
+        is_namespaced: true,
+        ..HttpResource::default()
+    };
+    Ok(resource.objects(&connection, &[], &SelectArgs::default()).await?.iter().map(read_http_route).collect())
+}
+
+fn read_http_route(object: &Object) -> HostRoutes {
+    let HttpRouteSpec { mut hostnames, rules } =
+        HttpRouteSpec::deserialize(&object.to_json()["spec"]).unwrap_or_default();
+    hostnames.extend(hostnames.is_empty().then(String::new));
+    let mut routes = Vec::new();
+    for rule in &rules {
+        let path = rule.matches.first().map_or("/", |first| &first.path.value);
+        let is_own =
+            |backend: &&HttpRouteBackend| backend.namespace.as_ref().is_none_or(|own| *own == object.meta().namespace);
+        for backend in rule.backend_refs.iter().filter(is_own) {
+            routes.extend(hostnames.iter().map(|host| HostRoute::new(host, path, &backend.name)));
+        }
+    }
+    HostRoutes::new(object, "httproute", routes)
+}
+
+/// The worst thing that `minictl why URL` says about the certificate.
+pub async fn certificate(connection: Connection, url: String) -> Result<StateText, CliError> {
+    let request =
+        ExplainRouteRequest { namespace: connection.namespace.clone(), url, ..ExplainRouteRequest::default() };
+    let steps = connection.client.explain_route(request).await.map_err(sites::call_error)?.steps;
+    let states = steps.into_iter().filter(|step| step.name == "certificate").map(|step| match step {
+        _ if step.is_wrong => StateText::new(Health::Failing, step.text),
+        _ if step.is_warning => StateText::new(Health::Warning, step.text),
+        _ => StateText::new(Health::Good, step.text),
+    });
+    Ok(states.min_by_key(|state| state.health).unwrap_or_default())
+}
+
+/// Finds the Services and routes of an app without reading those of all other apps.
+pub struct AddressIndex<'a> {
+    /// The key is the namespace, and the first label of the selector with its value.
+    services: BTreeMap<[&'a str; 3], Vec<&'a ServiceSummary>>,
+    /// The key is the namespace and the name of the Service.
+    routes: BTreeMap<[&'a str; 2], Vec<(&'a HostRoutes, &'a HostRoute)>>,
+    ports: Option<SitePorts>,
+}
+
+impl<'a> AddressIndex<'a> {
+    pub fn new(
+        services: &'a [Rc<ServiceSummary>],
+        sources: impl IntoIterator<Item = &'a HostRoutes>,
+        ports: Option<SitePorts>,
+    ) -> AddressIndex<'a> {
+        let mut index = AddressIndex { services: BTreeMap::new(), routes: BTreeMap::new(), ports };
+        for service in services {
+            let Some((label, value)) = service.selector.first_key_value() else { continue };
+            index.services.entry([&service.namespace, label, value].map(String::as_str)).or_default().push(service);
+        }
+        for source in sources {
+            for route in &source.routes {
+                index
+                    .routes
+                    .entry([&source.namespace, &route.service].map(String::as_str))
+                    .or_default()
+                    .push((source, route));
+            }
+        }
+        index
+    }
+
+    fn services_of(&self, app: &'a AppSummary) -> Vec<&'a ServiceSummary> {
+        let keys = app.labels.iter().map(|(label, value)| [&app.name.namespace, label, value].map(String::as_str));
+        let mut found: Vec<&ServiceSummary> =
+            keys.filter_map(|key| self.services.get(&key)).flatten().copied().collect();
+        found.retain(|service| service.selector.iter().all(|(label, value)| app.labels.get(label) == Some(value)));
+        found
+    }
+
+    /// The addresses for clients outside of the cluster, those with a host name first. They have no certificate yet.
+    pub fn outer(&self, app: &'a AppSummary) -> Vec<AppAddress> {
+        let services = self.services_of(app);
+        let keys = services.iter().map(|&service| [&service.namespace, &service.name].map(String::as_str));
+        let routes = keys.filter_map(|key| self.routes.get(&key)).flatten();
+        let mut all: Vec<AppAddress> =
+            routes.map(|(source, route)| address(route.url(self.ports), &source.source)).collect();
+        all.dedup_by(|one, other| one.url == other.url);
+        all.extend(services.iter().flat_map(|service| service.addresses(&service.outer)));
+        all
+    }
+
+    /// The addresses for pods.
+    pub fn inner(&self, app: &'a AppSummary) -> Vec<AppAddress> {
+        self.services_of(app).iter().flat_map(|service| service.addresses(&service.inner)).collect()
+    }
+}
+
+impl ServiceSummary {
+    fn addresses(&self, urls: &[String]) -> Vec<AppAddress> {
+        urls.iter().map(|url| address(url.clone(), &format!("service/{}", self.name))).collect()
+    }
+}
+
+fn address(url: String, source: &str) -> AppAddress {
+    AppAddress { url, source: source.to_owned(), certificate: StateText::default() }
+}
+
+#[cfg(test)]
+mod tests {
+    use minipod_proto::manifest;
+
+    use super::super::workloads::WorkloadSummary;
+    use super::*;
+
+    fn object(api_version: &str, kind: &str, name: &str, rest: &str) -> Object {
+        let text =
+            format!("{{apiVersion: {api_version}, kind: {kind}, metadata: {{name: {name}, namespace: shop}}, {rest}}}");
+        manifest::parse(&text).expect("a manifest").remove(0)
+    }
+
+    #[test]
+    fn an_app_has_the_addresses_of_the_services_that_select_it() {
+        let template = "{metadata: {labels: {app: web, tier: a}}, spec: {containers: [{name: a, image: a}]}}";
+        let spec = format!("spec: {{selector: {{matchLabels: {{app: web}}}}, template: {template}}}");
+        let workload = WorkloadSummary::of(object("apps/v1", "Deployment", "web", &spec)).expect("a workload");
+        let ports = "ports: [{name: a, port: 81, targetPort: 443, protocol: TCP}, {name: b, port: 53, protocol: UDP}]";
+        let services = [("web", "{app: web}"), ("other", "{app: web, tier: b}")].map(|(name, selector)| {
+            let rest = format!(
+                "spec: {{selector: {selector}, {ports}}}, status: {{loadBalancer: {{ingress: [{{ip: 192.0.2.1}}]}}}}"
+            );
+            Rc::new(ServiceSummary::of(object("v1", "Service", name, &rest)).expect("a Service"))
+        });
+        let rules = [("a.example", "/api(/|$)(.*)", "web"), ("*.example", "/", "web"), ("b.example", "/", "other")];
+        let rules = rules.map(|(host, path, service)| {
+            let backend = format!("{{service: {{name: {service}, port: {{number: 81}}}}}}");
+            format!("{{host: '{host}', http: {{paths: [{{path: '{path}', pathType: ImplementationSpecific, backend: {backend}}}]}}}}")
+        });
+        let ingress =
+            object("networking.k8s.io/v1", "Ingress", "shop", &format!("spec: {{rules: [{}]}}", rules.join(", ")));
+        let route = serde_json::json!({
+            "apiVersion": "gateway.networking.k8s.io/v1",
+            "kind": "HTTPRoute",
+            "metadata": {"name": "shop", "namespace": "shop"},
+            "spec": {"hostnames": ["c.localhost"], "rules": [{"backendRefs": [{"name": "web"}]}]},
+        });
+        let route = read_http_route(&crate::resources::object(&route).expect("an object"));
+        let sources = [HostRoutes::of(ingress).expect("an Ingress"), route];
+        let index = AddressIndex::new(&services, &sources, Some(SitePorts { http: 1, https: 2 }));
+        let app = workload.app.as_ref().expect("an app");
+        let found = index.outer(app).into_iter().chain(index.inner(app));
+        let expected = [
+            "ingress/shop https://a.example/api",
+            "ingress/shop *.example/",
+            "httproute/shop http://c.localhost:1/",
+            "service/web https://192.0.2.1:81/",
+            "service/web 192.0.2.1:53 (UDP)",
+            "service/web web.shop:81, for pods",
+            "service/web web.shop:53 (UDP), for pods",
+        ];
+        assert_eq!(Vec::from_iter(found.map(|address| format!("{} {}", address.source, address.url))), expected);
+    }
+}

@@ -1,0 +1,206 @@
+//! Gathers the facts of an app's view.
+
+use std::collections::BTreeMap;
+use std::rc::Rc;
+
+use futures_util::future::join_all;
+use minipod_page::{
+    AppAddress, AppClaim, AppName, AppView, GonePod, Health, PageNotice, PageRoute, StateText, TitledFact, ViewPart,
+};
+use minipod_proto::v1::{FindGonePodsRequest, GonePodList, PersistentVolumeClaim, Time};
+use minipod_proto::{Kind, Resource, kept_logs};
+
+use super::addresses::{self, AddressIndex};
+use super::board::CallPace;
+use super::pods::{NodeSummary, PodSummary};
+use super::problems;
+use super::sources::{ViewSources, items_of, map_part, merged, required};
+use super::workloads::{AppIndex, AppSummary};
+use crate::commands::{why, why_claims};
+use crate::connection::Connection;
+use crate::error::CliError;
+use crate::view::{age, claim_data, why_sleep};
+
+/// The page asks for the certificates of this many URLs, and for the sizes of this many claims.
+const MAX_DETAILS: usize = 10;
+/// `why` lists the pods of the app. Each pod makes the pause before the next answer longer by this time.
+const PAUSE_FOR_POD_MS: u64 = 10;
+/// The titles in `claim_data::facts` that need the user's look.
+const CLAIM_WARNINGS: [&str; 6] =
+    ["Nearly full", "Size problem", "Held", "Standby problem", "No failover", "Backup problem"];
+
+pub async fn view(look: &ViewSources<'_>, name: &AppName) -> Result<AppView, PageNotice> {
+    let subject = format!("{} {}/{}", name.kind, name.namespace, name.name);
+    let (workloads, pods) = tokio::join!(look.workloads_by_kind(), look.objects(&look.boards.pods, Kind::Pod));
+    let (kind, of_kind) =
+        workloads.iter().find(|(kind, _)| Some(*kind) == Kind::parse(&name.kind)).ok_or(PageNotice::WrongAddress)?;
+    let of_kind = required(of_kind.clone(), &subject)?;
+    let app = of_kind.iter().filter_map(|workload| workload.app.as_ref()).find(|app| app.name == *name);
+    let app = app.ok_or(PageNotice::NotFound(subject.clone()))?;
+
+    let apps = AppIndex::new(workloads.iter().flat_map(|(_, part)| items_of(part)));
+    let is_own = |pod: &&Rc<PodSummary>| apps.app_of(pod.owner.as_ref()).is_some_and(|other| other.name == *name);
+    // The app of a pod is known only with the ReplicaSets and the Jobs.
+    let pods = match merged(workloads.iter().map(|(_, part)| map_part(part, |_| Vec::<()>::new()))) {
+        ViewPart::Shown(_) => map_part(&pods, |pods| Vec::from_iter(pods.iter().filter(is_own).cloned())),
+        missing => map_part(&missing, |_| Vec::new()),
+    };
+    let connection = look.sources.connection.in_namespace(&name.namespace);
+    let pause_ms = CallPace::SLOW.pause_ms + PAUSE_FOR_POD_MS * items_of(&pods).len() as u64;
+    let (why, addresses, claims, gone_pods) = tokio::join!(
+        look.why(subject, CallPace { pause_ms, ..CallPace::SLOW }, explain(connection.clone(), name.clone())),
+        addresses(look, &connection, app),
+        claims(look, &connection, app),
+        gone_pods(look, *kind, name),
+    );
+
+    let mut problems = look.problems.shown().map(|list| problems::rows(list, &apps)).unwrap_or_default();
+    problems.retain(|row| match &row.route {
+        Some(PageRoute::Pod { namespace, name: pod, .. }) => {
+            *namespace == name.namespace && items_of(&pods).iter().any(|own| own.tile.name == *pod)
+        }
+        Some(PageRoute::Node(node)) => items_of(&pods).iter().any(|own| own.tile.node == *node),
+        _ => problems::app_of(row) == Some(name),
+    });
+    let own_problems = problems.iter().filter(|row| problems::app_of(row).is_some());
+    Ok(AppView {
+        name: name.clone(),
+        state: StateText::new(
+            own_problems.map(problems::health_of).fold(app.state.health, Health::min),
+            &app.state.text,
+        ),
+        problems,
+        why,
+        addresses,
+        release: ViewPart::Shown(app.release()),
+        helpers: map_part(&pods, |pods| helpers(pods)),
+        sleep: ViewPart::Shown(why_sleep::of_workload(&app.object.to_json()["status"], look.now)),
+        claims,
+        pods: map_part(&pods, |pods| pods.iter().map(|pod| pod.to_tile(Some(name.clone()), look.now)).collect()),
+        gone_pods,
+    })
+}
+
+async fn explain(connection: Connection, app: AppName) -> Result<String, CliError> {
+    why::of_object(&connection, &format!("{}/{}", app.kind, app.name)).await
+}
+
+async fn addresses(look: &ViewSources<'_>, connection: &Connection, app: &AppSummary) -> ViewPart<Vec<AppAddress>> {
+    let (boards, namespace) = (look.boards, &connection.namespace);
+    let (services, ingresses, http_routes) = tokio::join!(
+        look.objects(&boards.services, Kind::Service),
+        look.objects(&boards.ingresses, Kind::Ingress),
+        boards.http_routes.ask(namespace.clone(), CallPace::RARE, addresses::http_routes(connection.clone())),
+    );
+    // Most clusters lack the kind HTTPRoute, so a failure of that call is no news.
+    let http_routes = http_routes.value.unwrap_or_default();
+    let routes = items_of(&ingresses).iter().map(Rc::as_ref).chain(http_routes.iter());
+    let index = AddressIndex::new(items_of(&services), routes, look.sources.site_ports);
+    let mut all = index.outer(app);
+    let sites =
+        all.iter_mut().filter(|address| address.url.starts_with("https://") && !address.source.starts_with("service/"));
+    join_all(sites.take(MAX_DETAILS).map(|address| add_certificate(look, connection, address))).await;
+    all.extend(index.inner(app));
+    map_part(&services, |_| all)
+}
+
+async fn add_certificate(look: &ViewSources<'_>, connection: &Connection, address: &mut AppAddress) {
+    let call = addresses::certificate(connection.clone(), address.url.clone());
+    let answer =
+        look.boards.certificates.ask(format!("{} {}", connection.namespace, address.url), CallPace::RARE, call).await;
+    address.certificate = match look.part(answer) {
+        ViewPart::Shown(state) => StateText::clone(&state),
+        ViewPart::Loading => StateText::default(),
+        ViewPart::NotAllowed => StateText::new(Health::Neutral, "your login may not read the certificate"),
+        ViewPart::Failed(reason) => StateText::new(Health::Warning, format!("the certificate is unknown: {reason}")),
+    };
+}
+
+/// A fact for each revision of each helper.
+fn helpers(pods: &[Rc<PodSummary>]) -> Vec<TitledFact> {
+    let mut versions = BTreeMap::<(&str, &str), Vec<Option<&str>>>::new();
+    for helper in pods.iter().flat_map(|pod| &pod.helpers) {
+        versions.entry((&helper.name, &helper.origin)).or_default().push(helper.problem.as_deref());
+    }
+    let facts = versions.into_iter().map(|((name, origin), problems)| {
+        let ready = problems.iter().filter(|problem| problem.is_none()).count();
+        let text = format!("{origin}, ready in {ready} of {} pods", problems.len());
+        match problems.into_iter().flatten().next() {
+            Some(problem) => TitledFact::new(name, Health::Warning, format!("{text}: {problem}")),
+            None => TitledFact::new(name, Health::Good, text),
+        }
+    });
+    facts.collect()
+}
+
+async fn claims(look: &ViewSources<'_>, connection: &Connection, app: &AppSummary) -> ViewPart<Vec<AppClaim>> {
+    if app.claims.is_empty() {
+        return ViewPart::Shown(Vec::new());
+    }
+    let (all, nodes) = tokio::join!(
+        look.objects(&look.boards.claims, Kind::PersistentVolumeClaim),
+        look.objects(&look.boards.nodes, Kind::Node),
+    );
+    let own = items_of(&all)
+        .iter()
+        .filter(|claim| claim.namespace() == app.name.namespace && app.claims.contains(claim.name()));
+    let each =
+        own.enumerate().map(|(index, claim)| claim_facts(look, connection, claim, nodes.shown(), index < MAX_DETAILS));
+    let found = join_all(each).await;
+    map_part(&all, |_| found)
+}
+
+/// `nodes` is `None` if the login may not read them.
+async fn claim_facts(
+    look: &ViewSources<'_>,
+    connection: &Connection,
+    claim: &Rc<PersistentVolumeClaim>,
+    nodes: Option<&Vec<Rc<NodeSummary>>>,
+    is_measured: bool,
+) -> AppClaim {
+    let mut measured = None;
+    if is_measured {
+        let (connection, own) = (connection.clone(), Rc::clone(claim));
+        let call = async move { Ok(why_claims::measure(&connection, &own).await) };
+        let answer = look.boards.claim_sizes.ask(claim.uid().to_owned(), CallPace::RARE, call).await;
+        measured = answer.value.and_then(|size| Option::clone(&size));
+    }
+    let is_down = |name: &str| {
+        nodes.is_some_and(|nodes| nodes.iter().all(|node| node.name != name || node.state.health == Health::Failing))
+    };
+    let state = match claim.node() {
+        Some(node) if claim.is_lost() => StateText::new(Health::Failing, format!("lost on {node}")),
+        Some(node) if is_down(node) => StateText::new(Health::Failing, format!("on {node}, which is not ready")),
+        Some(node) => StateText::new(Health::Good, format!("on {node}")),
+        None if claim.is_bound() => StateText::new(Health::Good, format!("in the volume {}", claim.volume_name())),
+        None => StateText::new(Health::Changing, "no data yet"),
+    };
+    let facts = claim_data::facts(claim, measured.as_ref(), look.now).into_iter().filter(|(title, _)| *title != "Used");
+    let health = |title: &str| if CLAIM_WARNINGS.contains(&title) { Health::Warning } else { Health::Neutral };
+    AppClaim {
+        name: claim.name().to_owned(),
+        state,
+        used_bytes: measured.map(|size| size.bytes),
+        size_bytes: claim.capacity_bytes(),
+        facts: facts.map(|(title, text)| TitledFact::new(title, health(title), text)).collect(),
+    }
+}
+
+async fn gone_pods(look: &ViewSources<'_>, kind: Kind, app: &AppName) -> ViewPart<Vec<GonePod>> {
+    let workload = kept_logs::workload(kind.name(), &app.name);
+    let found = look
+        .gone_pods(FindGonePodsRequest { namespace: app.namespace.clone(), workload, ..Default::default() }, "")
+        .await;
+    map_part(&found, |list| gone_rows(list, look.now))
+}
+
+fn gone_rows(list: &GonePodList, now: Time) -> Vec<GonePod> {
+    let rows = list.pods.iter().map(|pod| GonePod {
+        name: pod.name.clone(),
+        uid: pod.uid.clone(),
+        node: pod.node.clone(),
+        state: super::pods::gone_state(pod),
+        age: age::since(pod.removed_at, now),
+    });
+    rows.collect()
+}

@@ -1,0 +1,283 @@
+//! Runs the calls of the page in the background, and keeps their last answers. A view takes the answers that are there,
+//! so a call that hangs delays no other part. Only a view starts a call, so minictl is silent while no tab asks.
+
+use std::cell::RefCell;
+use std::collections::BTreeMap;
+use std::rc::Rc;
+use std::time::Duration;
+
+use minipod_client::{ChangeKind, Client, ClientError, Query};
+use minipod_component_base::clock::boot_ms;
+use minipod_proto::Kind;
+use minipod_proto::v1::Object;
+use tokio::sync::watch;
+use tokio::task::JoinHandle;
+
+use crate::connection::WITHOUT_WARNINGS;
+use crate::error::CliError;
+
+/// How long a view waits for a call that it has started. Most calls are faster, so the view has their new answers.
+const GLANCE: Duration = Duration::from_millis(250);
+/// An answer that no view has read for this time is dropped. A visible tab asks every two seconds.
+const UNUSED_MS: u64 = 15_000;
+/// The longest pause after a failure, and the pause after a denial.
+const AFTER_FAILURE_MS: u64 = 5_000;
+const AFTER_DENIAL_MS: u64 = 15_000;
+/// The most answers on one board. One view needs at most 63: seven kinds in nine places.
+const MAX_ANSWERS: usize = 128;
+
+/// How often a call is repeated, and how long it may take.
+#[derive(Clone, Copy)]
+pub struct CallPace {
+    /// The least time from the beginning of one call to the next.
+    pub pause_ms: u64,
+    pub limit: Duration,
+}
+
+impl CallPace {
+    /// With each refresh of a tab.
+    pub const QUICK: CallPace = CallPace { pause_ms: 1_000, limit: Duration::from_secs(6) };
+    /// For answers that take several calls.
+    pub const SLOW: CallPace = CallPace { pause_ms: 5_000, limit: Duration::from_secs(20) };
+    /// For calls that reach all nodes, or read a disk.
+    pub const RARE: CallPace = CallPace { pause_ms: 30_000, limit: Duration::from_secs(20) };
+}
+
+/// Why the last call has failed.
+#[derive(Debug, Clone)]
+pub struct CallFailure {
+    pub is_denied: bool,
+    pub reason: String,
+}
+
+impl From<CliError> for CallFailure {
+    fn from(error: CliError) -> CallFailure {
+        let is_denied = matches!(error, CliError::Client(ClientError::Denied { .. }));
+        CallFailure { is_denied, reason: error.sentence() }
+    }
+}
+
+/// The last answer of a call, and a failure that came after it. Both are `None` at first.
+pub struct LastAnswer<T> {
+    pub value: Option<Rc<T>>,
+    pub failure: Option<CallFailure>,
+}
+
+impl<T> LastAnswer<T> {
+    fn of(value: Option<T>) -> LastAnswer<T> {
+        LastAnswer { value: value.map(Rc::new), failure: None }
+    }
+
+    pub fn is_denied(&self) -> bool {
+        self.failure.as_ref().is_some_and(|failure| failure.is_denied)
+    }
+}
+
+struct Slot<T> {
+    answer: watch::Sender<LastAnswer<T>>,
+    task: Option<JoinHandle<()>>,
+    /// The times are on the clock of `boot_ms`, so the answers from before a laptop's sleep are dropped.
+    begun_ms: u64,
+    read_ms: u64,
+}
+
+impl<T> Slot<T> {
+    fn is_due(&self, pause_ms: u64, now_ms: u64) -> bool {
+        let pause_ms = match &self.answer.borrow().failure {
+            Some(CallFailure { is_denied: true, .. }) => AFTER_DENIAL_MS,
+            Some(_) => pause_ms.min(AFTER_FAILURE_MS),
+            None => pause_ms,
+        };
+        self.task.as_ref().is_none_or(|task| task.is_finished() && now_ms >= self.begun_ms + pause_ms)
+    }
+}
+
+impl<T> Drop for Slot<T> {
+    fn drop(&mut self) {
+        if let Some(task) = &self.task {
+            task.abort();
+        }
+    }
+}
+
+/// The answers of one sort of call. The key is a text with everything that the answer depends on.
+pub struct AnswerBoard<T>(RefCell<BTreeMap<String, Slot<T>>>);
+
+impl<T> Default for AnswerBoard<T> {
+    fn default() -> Self {
+        AnswerBoard(RefCell::default())
+    }
+}
+
+impl<T: 'static> AnswerBoard<T> {
+    /// The last answer of `call`, which runs only if it is due.
+    pub async fn ask(
+        &self,
+        key: String,
+        pace: CallPace,
+        call: impl Future<Output = Result<T, CliError>> + 'static,
+    ) -> LastAnswer<T> {
+        let call = Box::pin(call);
+        let task = move |answer: watch::Sender<LastAnswer<T>>| async move {
+            let late = || CliError::FailedWithoutHint(format!("no answer within {} s", pace.limit.as_secs()));
+            match tokio::time::timeout(pace.limit, call).await.unwrap_or_else(|_| Err(late())) {
+                Ok(value) => drop(answer.send_replace(LastAnswer::of(Some(value)))),
+                Err(error) => answer.send_modify(|last| last.failure = Some(error.into())),
+            }
+        };
+        self.read(key, pace.pause_ms, task).await
+    }
+
+    async fn read<F: Future<Output = ()> + 'static>(
+        &self,
+        key: String,
+        pause_ms: u64,
+        task: impl FnOnce(watch::Sender<LastAnswer<T>>) -> F,
+    ) -> LastAnswer<T> {
+        let (mut answer, has_begun) = self.begin_if_due(key, pause_ms, boot_ms(), task);
+        if has_begun {
+            let _ = tokio::time::timeout(GLANCE, answer.changed()).await;
+        }
+        let last = answer.borrow();
+        LastAnswer { value: last.value.clone(), failure: last.failure.clone() }
+    }
+
+    fn begin_if_due<F: Future<Output = ()> + 'static>(
+        &self,
+        key: String,
+        pause_ms: u64,
+        now_ms: u64,
+        task: impl FnOnce(watch::Sender<LastAnswer<T>>) -> F,
+    ) -> (watch::Receiver<LastAnswer<T>>, bool) {
+        self.drop_unused(now_ms);
+        let mut slots = self.0.borrow_mut();
+        if slots.len() >= MAX_ANSWERS
+            && !slots.contains_key(&key)
+            && let Some(oldest) = slots.iter().min_by_key(|(_, slot)| slot.read_ms).map(|(key, _)| key.clone())
+        {
+            slots.remove(&oldest);
+        }
+        let empty = || Slot { answer: watch::Sender::new(LastAnswer::of(None)), task: None, begun_ms: 0, read_ms: 0 };
+        let slot = slots.entry(key).or_insert_with(empty);
+        slot.read_ms = now_ms;
+        let is_due = slot.is_due(pause_ms, now_ms);
+        if is_due {
+            // The API server would repeat its warnings in the terminal with each call.
+            slot.task = Some(tokio::task::spawn_local(WITHOUT_WARNINGS.scope((), task(slot.answer.clone()))));
+            slot.begun_ms = now_ms;
+        }
+        (slot.answer.subscribe(), is_due)
+    }
+
+    /// Drops the answers that no view reads any more, and ends their calls.
+    pub fn drop_unused(&self, now_ms: u64) {
+        self.0.borrow_mut().retain(|_, slot| now_ms < slot.read_ms + UNUSED_MS);
+    }
+}
+
+/// The part of an object that the page needs.
+pub trait ObjectSummary: Sized + 'static {
+    fn of(object: Object) -> Option<Self>;
+}
+
+/// The summaries of the objects of one watch, by their keys.
+pub type SummaryTable<T> = BTreeMap<String, Rc<T>>;
+
+impl<T: ObjectSummary> AnswerBoard<SummaryTable<T>> {
+    /// The objects of a kind in a namespace, or in all for an empty name. A watch keeps them up to date.
+    pub async fn watch(&self, client: &Client, kind: Kind, namespace: &str) -> LastAnswer<SummaryTable<T>> {
+        let (client, query) = (client.clone(), Query::namespace(namespace));
+        let task = move |answer: watch::Sender<LastAnswer<SummaryTable<T>>>| async move {
+            if let Err(error) = follow(&client, kind, &query, &answer).await {
+                answer.send_modify(|last| last.failure = Some(CliError::from(error).into()));
+            }
+        };
+        self.read(format!("{}/{namespace}", kind.name()), CallPace::QUICK.pause_ms, task).await
+    }
+}
+
+/// Fails only before it has all objects. A watch that breaks later is no failure, because the next view begins another.
+async fn follow<T: ObjectSummary>(
+    client: &Client,
+    kind: Kind,
+    query: &Query,
+    answer: &watch::Sender<LastAnswer<SummaryTable<T>>>,
+) -> Result<(), ClientError> {
+    // The watch sends the present objects one by one, so a large list is never in memory.
+    let mut changes = client.watch_objects(kind, query, 0).await?;
+    let mut table = SummaryTable::new();
+    loop {
+        match changes.next().await?.map(|change| change.kind) {
+            None => return Ok(()),
+            Some(ChangeKind::Bookmark) => break,
+            Some(change) => apply(&mut table, change),
+        }
+    }
+    answer.send_replace(LastAnswer::of(Some(table)));
+    while let Ok(Some(change)) = changes.next().await {
+        answer.send_modify(|last| apply(Rc::make_mut(last.value.get_or_insert_default()), change.kind));
+    }
+    Ok(())
+}
+
+fn apply<T: ObjectSummary>(table: &mut SummaryTable<T>, change: ChangeKind<Object>) {
+    match change {
+        ChangeKind::Added(object) | ChangeKind::Modified(object) => {
+            let key = object.key();
+            table.extend(T::of(object).map(|summary| (key, Rc::new(summary))));
+        }
+        ChangeKind::Deleted(object) => drop(table.remove(&object.key())),
+        ChangeKind::Bookmark => {}
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::future::{pending, ready};
+
+    use tokio::task::{LocalSet, yield_now};
+
+    use super::*;
+
+    #[tokio::test]
+    async fn a_call_that_hangs_delays_no_view_and_then_fails() {
+        let test = async {
+            let board = AnswerBoard::<u8>::default();
+            let pace = CallPace { pause_ms: 0, limit: Duration::from_secs(3_600) };
+            assert_eq!(board.ask("a".into(), pace, ready(Ok(1))).await.value, Some(Rc::new(1)));
+            let meanwhile = board.ask("a".into(), pace, pending()).await;
+            assert!(meanwhile.value == Some(Rc::new(1)) && meanwhile.failure.is_none());
+            let late = board.ask("b".into(), CallPace { limit: Duration::ZERO, ..pace }, pending()).await;
+            assert_eq!(late.failure.expect("a failure").reason, "no answer within 0 s");
+        };
+        LocalSet::new().run_until(test).await;
+    }
+
+    #[tokio::test]
+    async fn a_call_keeps_its_pause_and_ends_without_a_reader() {
+        let test = async {
+            let board = AnswerBoard::<u8>::default();
+            for (now_ms, is_due) in [(0, true), (999, false), (1_000, true), (1_001, false)] {
+                assert_eq!(board.begin_if_due("a".into(), 1_000, now_ms, |_| ready(())).1, is_due, "{now_ms}");
+                yield_now().await;
+            }
+            let held = Rc::new(());
+            for number in 0..2 * MAX_ANSWERS {
+                let held = Rc::clone(&held);
+                board.begin_if_due(number.to_string(), 0, 2_000, |_| async move {
+                    pending::<()>().await;
+                    drop(held)
+                });
+            }
+            assert_eq!(board.0.borrow().len(), MAX_ANSWERS);
+            board.drop_unused(2_000 + UNUSED_MS);
+            let ended = async {
+                while Rc::strong_count(&held) > 1 {
+                    yield_now().await;
+                }
+            };
+            tokio::time::timeout(Duration::from_secs(60), ended).await.expect("the calls end");
+        };
+        LocalSet::new().run_until(test).await;
+    }
+}

@@ -1,0 +1,241 @@
+//! Gathers the facts of a pod's view.
+
+use std::rc::Rc;
+
+use minipod_client::{ClientError, Logs};
+use minipod_component_base::clock::boot_ms;
+use minipod_page::{
+    ContainerCard, Health, LogExcerpt, PageNotice, PageRoute, PodTile, PodView, StartTimeline, StateText, TitledFact,
+    UsageSample, ViewPart,
+};
+use minipod_proto::v1::{Container, FindGonePodsRequest, GonePod, LogsRequest, Pod, UsageRequest};
+use minipod_proto::{Kind, Resource, node_loss, resources};
+
+use super::board::CallPace;
+use super::pods::{self, NodeAmounts, PodSummary, UsageHistories};
+use super::problems;
+use super::sources::{ViewSources, items_of, map_part, required};
+use super::workloads::{AppIndex, WorkloadName};
+use crate::commands::{timeline::recorded, why};
+use crate::connection::Connection;
+use crate::container_states::status_of;
+use crate::error::CliError;
+use crate::view::{age, helpers, timeline};
+
+/// The page shows the end of a log: at most so many lines and bytes.
+const LOG_LINES: i64 = 200;
+const LOG_BYTES: usize = 64 << 10;
+
+/// `gone_uid` is empty for the newest pod of the name. `container` and `is_previous` choose the log.
+pub async fn view(
+    look: &ViewSources<'_>,
+    (namespace, name): (&str, &str),
+    gone_uid: &str,
+    container: &str,
+    is_previous: bool,
+) -> Result<PodView, PageNotice> {
+    let (connection, subject) = (look.sources.connection.in_namespace(namespace), format!("pod {namespace}/{name}"));
+    let read = look.boards.pod.ask(subject.clone(), CallPace::QUICK, read_pod(connection.clone(), name.to_owned()));
+    let (pod, workloads) = tokio::join!(read, look.workloads_by_kind());
+    let apps = AppIndex::new(workloads.iter().flat_map(|(_, part)| items_of(part)));
+    let request = LogsRequest {
+        namespace: namespace.to_owned(),
+        pod: name.to_owned(),
+        container: container.to_owned(),
+        previous: is_previous,
+        tail_lines: Some(LOG_LINES),
+        ..LogsRequest::default()
+    };
+    match Option::clone(&*required(look.part(pod), &subject)?).filter(|_| gone_uid.is_empty()) {
+        Some(pod) => Ok(present_pod(look, connection, Rc::new(pod), &apps, request).await),
+        None => gone_pod(look, subject, gone_uid, &apps, request).await,
+    }
+}
+
+async fn read_pod(connection: Connection, name: String) -> Result<Option<Pod>, CliError> {
+    match connection.client.get(&connection.namespace, &name).await {
+        Err(error) if error.is_not_found() => Ok(None),
+        pod => Ok(Some(pod?)),
+    }
+}
+
+async fn present_pod(
+    look: &ViewSources<'_>,
+    connection: Connection,
+    pod: Rc<Pod>,
+    apps: &AppIndex<'_>,
+    mut request: LogsRequest,
+) -> PodView {
+    if request.container.is_empty() {
+        request.container = pod.default_container().to_owned();
+    }
+    let (boards, uid, histories) = (look.boards, pod.uid(), &look.sources.histories);
+    let (timeline_connection, timeline_pod) = (connection.clone(), Rc::clone(&pod));
+    let read_timeline = async move { recorded(&timeline_connection, &timeline_pod).await };
+    let (client, log_request) = (connection.client.clone(), request.clone());
+    let read_log = async move { end_of(client.logs(log_request).await).await };
+    let (why, recorded, usage, log) = tokio::join!(
+        look.why(uid.to_owned(), CallPace::SLOW, explain(connection.clone(), Rc::clone(&pod))),
+        boards.timelines.ask(uid.to_owned(), CallPace::SLOW, read_timeline),
+        boards.samples.ask(uid.to_owned(), CallPace::QUICK, sample(connection, Rc::clone(&pod), Rc::clone(histories))),
+        log(look, uid, &request, CallPace::QUICK, read_log),
+    );
+
+    let summary = PodSummary::new(&pod);
+    let tile = summary.to_tile(apps.name_of(summary.owner.as_ref()), look.now);
+    let mut problems = look.problems.shown().map(|list| problems::rows(list, apps)).unwrap_or_default();
+    let own_routes = [PageRoute::pod(&tile.namespace, &tile.name), PageRoute::Node(tile.node.clone())];
+    problems.retain(|row| match problems::app_of(row) {
+        Some(app) => tile.app.as_ref() == Some(app),
+        None => row.route.as_ref().is_some_and(|route| own_routes.contains(route)),
+    });
+    let address = Some(&pod.status().pod_ip).filter(|address| !address.is_empty());
+    let spec = pod.spec();
+    PodView {
+        pod: tile,
+        gone_uid: None,
+        facts: Vec::from_iter(address.map(|address| TitledFact::new("Address", Health::Neutral, address))),
+        problems,
+        why,
+        start: map_part(&look.part(recorded), |recorded| StartTimeline {
+            stages: timeline::stages(&pod, timeline::rows(&pod, recorded), look.now),
+            note: timeline::note(&pod, recorded).unwrap_or_default(),
+        }),
+        containers: spec
+            .containers
+            .iter()
+            .chain(&spec.init_containers)
+            .map(|container| card(&pod, container, histories))
+            .collect(),
+        usage: map_part(&look.part(usage), |_| ()),
+        log,
+    }
+}
+
+async fn explain(connection: Connection, pod: Rc<Pod>) -> Result<String, CliError> {
+    let (state, surroundings) =
+        tokio::join!(why::of_pod(&connection, &pod, None), why::surroundings_of_pod(&connection, &pod));
+    Ok(state? + &surroundings)
+}
+
+/// Measures the containers of a pod, and adds the result to their histories.
+async fn sample(connection: Connection, pod: Rc<Pod>, histories: Rc<UsageHistories>) -> Result<(), CliError> {
+    if pod.node_name().is_none() || pod.is_terminal() {
+        return Ok(());
+    }
+    let request =
+        UsageRequest { namespace: pod.namespace().into(), name: pod.name().into(), ..UsageRequest::default() };
+    for node in connection.client.usage(Kind::Pod, request).await?.nodes {
+        if !node.problem.is_empty() {
+            return Err(CliError::FailedWithoutHint(format!("node {}: {}", node.node, node.problem)));
+        }
+        for (container, used) in node.containers.iter().filter_map(|usage| Some((&usage.container, usage.used?))) {
+            let sample =
+                UsageSample { at_ms: boot_ms(), cpu_millis: used.cpu_micros / 1_000, memory_bytes: used.memory_bytes };
+            histories.add(pod.uid(), container, sample);
+        }
+    }
+    Ok(())
+}
+
+/// Takes nothing from the container's command and variables, because they may have passwords.
+fn card(pod: &Pod, container: &Container, histories: &UsageHistories) -> ContainerCard {
+    let status = status_of(pod, &container.name);
+    let limits = NodeAmounts::from(resources::container_limits(container).unwrap_or_default());
+    let role = match pod.spec().helper(&container.name) {
+        Some(helper) => format!("helper from {}", helpers::origin(helper)),
+        None if container.is_sidecar() => "sidecar".to_owned(),
+        None if pod.spec().init_containers.iter().any(|init| init.name == container.name) => "init".to_owned(),
+        None => String::new(),
+    };
+    ContainerCard {
+        name: container.name.clone(),
+        role,
+        image: container.image.clone(),
+        state: match status {
+            _ if node_loss::has_stale_status(pod) && !pod.is_terminal() => StateText::new(Health::Warning, "Unknown"),
+            Some(status) => pods::container_state(status),
+            None => StateText::new(Health::Changing, "Waiting"),
+        },
+        restarts: status.map_or(0, |status| status.restart_count.unsigned_abs().into()),
+        cpu_limit_millis: Some(limits.cpu_millis).filter(|limit| *limit > 0),
+        memory_limit_bytes: Some(limits.memory_bytes).filter(|limit| *limit > 0),
+        samples: histories.of(pod.uid(), &container.name),
+    }
+}
+
+async fn log(
+    look: &ViewSources<'_>,
+    pod_uid: &str,
+    request: &LogsRequest,
+    pace: CallPace,
+    read: impl Future<Output = Result<String, CliError>> + 'static,
+) -> LogExcerpt {
+    let answer =
+        look.boards.logs.ask(format!("{pod_uid} {} {}", request.container, request.previous), pace, read).await;
+    let text = map_part(&look.part(answer), |text| String::clone(text));
+    LogExcerpt { container: request.container.clone(), is_previous: request.previous, text }
+}
+
+/// The request's own limit of bytes would cut off the newest lines.
+async fn end_of(logs: Result<Logs, ClientError>) -> Result<String, CliError> {
+    let (mut logs, mut end) = (logs?, Vec::new());
+    while let Some(piece) = logs.next().await? {
+        end.extend_from_slice(&piece);
+        end.drain(..end.len().saturating_sub(LOG_BYTES));
+    }
+    Ok(String::from_utf8_lossy(&end).into_owned())
+}
+
+/// A deleted pod of the request's name: the one with `uid`, or the newest.
+async fn gone_pod(
+    look: &ViewSources<'_>,
+    subject: String,
+    uid: &str,
+    apps: &AppIndex<'_>,
+    mut request: LogsRequest,
+) -> Result<PodView, PageNotice> {
+    let find =
+        FindGonePodsRequest { namespace: request.namespace.clone(), pod: request.pod.clone(), ..Default::default() };
+    let found = match look.gone_pods(find, uid).await {
+        ViewPart::Failed(reason) => {
+            Err(PageNotice::Failed(format!("{subject} is gone, and its log is unknown: {reason}")))
+        }
+        found => required(found, &subject),
+    }?;
+    let pod = found.pods.iter().find(|pod| uid.is_empty() || pod.uid == uid).ok_or(PageNotice::NotFound(subject))?;
+    if request.container.is_empty() {
+        request.container = pod.container("").map(|container| container.name.clone()).unwrap_or_default();
+    }
+    let (client, log_pod, log_request) = (look.sources.connection.client.clone(), pod.clone(), request.clone());
+    let read_log = async move { end_of(client.gone_pod_logs(&log_pod, log_request).await).await };
+    let containers = pod.containers.iter().map(|container| ContainerCard {
+        name: container.name.clone(),
+        restarts: container.previous.is_some().into(),
+        ..ContainerCard::default()
+    });
+    Ok(PodView {
+        pod: PodTile {
+            namespace: pod.namespace.clone(),
+            name: pod.name.clone(),
+            app: apps.name_of(top_workload(pod).as_ref()),
+            node: pod.node.clone(),
+            state: pods::gone_state(pod),
+            ..PodTile::default()
+        },
+        gone_uid: Some(pod.uid.clone()),
+        facts: vec![TitledFact::new(
+            "Deleted",
+            Health::Neutral,
+            format!("{} ago", age::since(pod.removed_at, look.now)),
+        )],
+        containers: containers.collect(),
+        log: log(look, &format!("gone {}", pod.uid), &request, CallPace::RARE, read_log).await,
+        ..PodView::default()
+    })
+}
+
+fn top_workload(pod: &GonePod) -> Option<WorkloadName> {
+    let (kind, name) = pod.workloads.first()?.split_once('/')?;
+    Some(WorkloadName { namespace: pod.namespace.clone(), kind: Kind::from_name(kind)?, name: name.to_owned() })
+}

@@ -1,0 +1,323 @@
+//! Everything that the views read from the API server, and the rules for answers that are missing or old.
+
+use std::cell::{Cell, RefCell};
+use std::collections::BTreeSet;
+use std::rc::Rc;
+
+use futures_util::future::join_all;
+use minipod_client::{Client, ClientError};
+use minipod_component_base::clock::boot_ms;
+use minipod_page::{DataOutage, PageFrame, PageNotice, PageRoute, StateText, ViewPart};
+use minipod_proto::v1::measured_claims::Claim as MeasuredClaim;
+use minipod_proto::v1::{
+    FindGonePodsRequest, GonePodList, Object, PersistentVolumeClaim, Pod, ProblemList, Time, Timeline, UsageReport,
+};
+use minipod_proto::{Kind, templates};
+
+use super::addresses::{HostRoutes, ServiceSummary};
+use super::board::{AnswerBoard, CallPace, LastAnswer, ObjectSummary, SummaryTable};
+use super::pods::{NodeSummary, PodSummary, UsageHistories};
+use super::workloads::WorkloadSummary;
+use crate::connection::Connection;
+use crate::console::collect_stderr;
+use crate::error::CliError;
+use crate::local::SitePorts;
+use crate::view::age;
+
+/// The most namespaces that are read one by one, for a login that may not read all. Each takes eleven watches.
+const MAX_NAMESPACES: usize = 8;
+
+pub type WatchBoard<T> = AnswerBoard<SummaryTable<T>>;
+/// The objects of one or several watches.
+pub type Watched<T> = ViewPart<Vec<Rc<T>>>;
+
+/// The last answers of all calls.
+#[derive(Default)]
+pub struct PageBoards {
+    pub nodes: WatchBoard<NodeSummary>,
+    pub pods: WatchBoard<PodSummary>,
+    pub workloads: WatchBoard<WorkloadSummary>,
+    pub services: WatchBoard<ServiceSummary>,
+    pub ingresses: WatchBoard<HostRoutes>,
+    pub claims: WatchBoard<PersistentVolumeClaim>,
+    user: AnswerBoard<String>,
+    problems: AnswerBoard<ProblemList>,
+    why: AnswerBoard<String>,
+    pub usage: AnswerBoard<UsageReport>,
+    pub http_routes: AnswerBoard<Vec<HostRoutes>>,
+    pub certificates: AnswerBoard<StateText>,
+    pub claim_sizes: AnswerBoard<Option<MeasuredClaim>>,
+    gone_pods: AnswerBoard<GonePodList>,
+    pub pod: AnswerBoard<Option<Pod>>,
+    pub timelines: AnswerBoard<Timeline>,
+    pub samples: AnswerBoard<()>,
+    pub logs: AnswerBoard<String>,
+}
+
+/// The state that outlasts a request.
+pub struct PageSources {
+    pub connection: Connection,
+    /// The ports of a cluster on this machine.
+    pub site_ports: Option<SitePorts>,
+    pub boards: PageBoards,
+    pub histories: Rc<UsageHistories>,
+    first_user: String,
+    /// The time of the API server's last answer, on the clock of `boot_ms`.
+    answered_ms: Rc<Cell<u64>>,
+    /// The namespaces in which a login without rights for all has read something.
+    readable: RefCell<BTreeSet<String>>,
+}
+
+/// The sources during one request.
+pub struct ViewSources<'a> {
+    pub sources: &'a PageSources,
+    pub boards: &'a PageBoards,
+    pub frame: PageFrame,
+    pub problems: ViewPart<Rc<ProblemList>>,
+    pub now: Time,
+    /// The namespaces to read if the login may not read all.
+    namespaces: Vec<String>,
+}
+
+impl ObjectSummary for PersistentVolumeClaim {
+    fn of(object: Object) -> Option<Self> {
+        object.try_into().ok()
+    }
+}
+
+/// The name of the login. Every valid login may ask for it, so a denial means that the login has ended.
+async fn user_name(client: &Client) -> Result<String, CliError> {
+    match client.who_am_i().await {
+        Ok(who) => Ok(who.user),
+        Err(ClientError::Unsupported { .. }) => Ok(String::new()),
+        Err(error) => Err(error.into()),
+    }
+}
+
+impl PageSources {
+    /// Fails if no API server accepts the login.
+    pub async fn connect(connection: &Connection) -> Result<PageSources, CliError> {
+        Ok(PageSources {
+            first_user: user_name(&connection.client).await?,
+            connection: connection.clone(),
+            site_ports: SitePorts::of_cluster(&connection.client.servers()),
+            boards: PageBoards::default(),
+            histories: Rc::default(),
+            answered_ms: Rc::new(Cell::new(boot_ms())),
+            readable: RefCell::default(),
+        })
+    }
+
+    pub fn end_unused_watches(&self) {
+        let (PageBoards { nodes, pods, workloads, services, ingresses, claims, .. }, now_ms) =
+            (&self.boards, boot_ms());
+        nodes.drop_unused(now_ms);
+        pods.drop_unused(now_ms);
+        workloads.drop_unused(now_ms);
+        services.drop_unused(now_ms);
+        ingresses.drop_unused(now_ms);
+        claims.drop_unused(now_ms);
+    }
+
+    /// Begins a request: asks for the problems, and whether the API server still answers.
+    pub async fn look(&self, route: Option<&PageRoute>) -> ViewSources<'_> {
+        let client = self.connection.client.clone();
+        let problems = async move { client.problems("").await.map_err(CliError::from) };
+        let (frame, problems) =
+            tokio::join!(self.frame(), self.boards.problems.ask(String::new(), CallPace::QUICK, problems));
+        let problems = part_of(problems, frame.outage.is_some());
+        let namespaces = self.namespaces(route, problems.shown().map(Rc::as_ref));
+        ViewSources {
+            sources: self,
+            boards: &self.boards,
+            frame,
+            problems,
+            now: minipod_clock::now().into(),
+            namespaces,
+        }
+    }
+
+    /// A watch stays open and silent when its login expires or its server hangs. So each view makes one small call.
+    async fn frame(&self) -> PageFrame {
+        let (client, answered_ms) = (self.connection.client.clone(), Rc::clone(&self.answered_ms));
+        let call = async move { user_name(&client).await.inspect(|_| answered_ms.set(boot_ms())) };
+        let answer = self.boards.user.ask(String::new(), CallPace::QUICK, call).await;
+        let silence_s = i64::try_from(boot_ms().saturating_sub(self.answered_ms.get()) / 1_000).unwrap_or(i64::MAX);
+        let outage = answer.failure.map(|failure| DataOutage {
+            age: age::human(silence_s),
+            reason: match failure.is_denied {
+                true => {
+                    format!("the login is not valid any more; start minictl ui with a new one ({})", failure.reason)
+                }
+                false => failure.reason,
+            },
+        });
+        PageFrame { cluster: self.connection.client.servers(), user: self.first_user.clone(), outage }
+    }
+
+    /// A team may not list namespaces. So the page tries that of the context, and those that it has met.
+    fn namespaces(&self, route: Option<&PageRoute>, problems: Option<&ProblemList>) -> Vec<String> {
+        let mut namespaces = match route {
+            Some(PageRoute::App(app)) => return vec![app.namespace.clone()],
+            Some(PageRoute::Pod { namespace, .. }) => return vec![namespace.clone()],
+            Some(PageRoute::Namespace(namespace)) => vec![namespace.clone()],
+            _ => Vec::new(),
+        };
+        let readable = self.readable.borrow();
+        let troubled = problems.into_iter().flat_map(|list| &list.problems).map(|problem| &problem.namespace);
+        for namespace in std::iter::once(&self.connection.namespace).chain(readable.iter()).chain(troubled) {
+            if namespaces.len() < MAX_NAMESPACES && !namespace.is_empty() && !namespaces.contains(namespace) {
+                namespaces.push(namespace.clone());
+            }
+        }
+        namespaces
+    }
+}
+
+/// During an outage the page shows the old answers under its warning. Otherwise a failure replaces the old answer.
+fn part_of<T>(answer: LastAnswer<T>, has_outage: bool) -> ViewPart<Rc<T>> {
+    match (answer.value, answer.failure) {
+        (None, None) => ViewPart::Loading,
+        (Some(value), failure) if failure.is_none() || has_outage => ViewPart::Shown(value),
+        (_, Some(failure)) if failure.is_denied && !has_outage => ViewPart::NotAllowed,
+        (_, failure) => ViewPart::Failed(failure.map(|failure| failure.reason).unwrap_or_default()),
+    }
+}
+
+impl ViewSources<'_> {
+    pub fn part<T>(&self, answer: LastAnswer<T>) -> ViewPart<Rc<T>> {
+        part_of(answer, self.frame.outage.is_some())
+    }
+
+    /// The objects of a kind that the login may read.
+    pub async fn objects<T: ObjectSummary>(&self, board: &WatchBoard<T>, kind: Kind) -> Watched<T> {
+        self.objects_and_namespaces(board, kind).await.0
+    }
+
+    /// As [`Self::objects`]. The second value has the namespaces that were read, unless the login may read all.
+    pub async fn objects_and_namespaces<T: ObjectSummary>(
+        &self,
+        board: &WatchBoard<T>,
+        kind: Kind,
+    ) -> (Watched<T>, Vec<String>) {
+        let client = &self.sources.connection.client;
+        let values = |answer: LastAnswer<SummaryTable<T>>| -> Watched<T> {
+            map_part(&self.part(answer), |table| table.values().cloned().collect())
+        };
+        let everywhere = board.watch(client, kind, "").await;
+        // An outage hides the denial, but the old objects of the namespaces are still there.
+        let is_limited = everywhere.is_denied() || (self.frame.outage.is_some() && everywhere.value.is_none());
+        if !is_limited || !kind.namespaced() {
+            return (values(everywhere), Vec::new());
+        }
+        let each = join_all(self.namespaces.iter().map(|namespace| board.watch(client, kind, namespace))).await;
+        let parts: Vec<Watched<T>> = each.into_iter().map(values).collect();
+        let read = self.namespaces.iter().zip(&parts).filter(|(_, part)| part.shown().is_some());
+        let read: Vec<String> = read.map(|(namespace, _)| namespace.clone()).collect();
+        self.sources.readable.borrow_mut().extend(read.iter().cloned());
+        (merged(parts), read)
+    }
+
+    /// The workloads of each kind.
+    pub async fn workloads_by_kind(&self) -> Vec<(Kind, Watched<WorkloadSummary>)> {
+        let each = templates::KINDS.map(|kind| async move { (kind, self.objects(&self.boards.workloads, kind).await) });
+        join_all(each).await
+    }
+
+    /// The deleted pods whose logs the nodes keep. An empty list counts only if all nodes have answered. A view
+    /// that needs a certain `uid` gets an answer of its own, because an earlier one may lack that pod.
+    pub async fn gone_pods(&self, request: FindGonePodsRequest, uid: &str) -> ViewPart<Rc<GonePodList>> {
+        let key = format!("{uid} {} {} {}", request.namespace, request.pod, request.workload);
+        let client = self.sources.connection.client.clone();
+        let call = async move { client.find_gone_pods(request).await.map_err(CliError::from) };
+        let found = self.part(self.boards.gone_pods.ask(key, CallPace::RARE, call).await);
+        match found.shown().filter(|list| list.pods.is_empty()).and_then(|list| list.silent_nodes.first_key_value()) {
+            Some((node, reason)) => ViewPart::Failed(format!("node {node} has not answered: {reason}")),
+            None => found,
+        }
+    }
+
+    /// The answer of `why`, followed by the notes that the command prints on standard error.
+    pub async fn why(
+        &self,
+        key: String,
+        pace: CallPace,
+        explain: impl Future<Output = Result<String, CliError>> + 'static,
+    ) -> ViewPart<String> {
+        let call = async move {
+            let (text, notes) = collect_stderr(explain).await;
+            text.map(|text| text + &notes.join("\n"))
+        };
+        map_part(&self.part(self.boards.why.ask(key, pace, call).await), |text| String::clone(text))
+    }
+}
+
+/// Joins lists. A list that the login may not read is left out, unless that holds for all.
+pub fn merged<T>(parts: impl IntoIterator<Item = ViewPart<Vec<T>>>) -> ViewPart<Vec<T>> {
+    parts.into_iter().fold(ViewPart::NotAllowed, |joined, part| match (joined, part) {
+        (ViewPart::NotAllowed, other) | (other, ViewPart::NotAllowed) => other,
+        (ViewPart::Failed(reason), _) | (_, ViewPart::Failed(reason)) => ViewPart::Failed(reason),
+        (ViewPart::Loading, _) | (_, ViewPart::Loading) => ViewPart::Loading,
+        (ViewPart::Shown(mut all), ViewPart::Shown(more)) => {
+            all.extend(more);
+            ViewPart::Shown(all)
+        }
+    })
+}
+
+/// Converts the answer of a part, or passes on why there is none.
+pub fn map_part<T, U>(part: &ViewPart<T>, convert: impl FnOnce(&T) -> U) -> ViewPart<U> {
+    match part {
+        ViewPart::Shown(value) => ViewPart::Shown(convert(value)),
+        ViewPart::Loading => ViewPart::Loading,
+        ViewPart::NotAllowed => ViewPart::NotAllowed,
+        ViewPart::Failed(reason) => ViewPart::Failed(reason.clone()),
+    }
+}
+
+/// The items of a list that only adds details to another part.
+pub fn items_of<T>(part: &ViewPart<Vec<T>>) -> &[T] {
+    part.shown().map_or(&[], Vec::as_slice)
+}
+
+/// The answer without which there is no view of `subject`.
+pub fn required<T>(part: ViewPart<T>, subject: &str) -> Result<T, PageNotice> {
+    match part {
+        ViewPart::Shown(value) => Ok(value),
+        ViewPart::Loading => Err(PageNotice::Loading),
+        ViewPart::NotAllowed => Err(PageNotice::NotAllowed(subject.to_owned())),
+        ViewPart::Failed(reason) => Err(PageNotice::Failed(reason)),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::super::board::CallFailure;
+    use super::*;
+
+    #[test]
+    fn an_old_answer_shows_only_under_the_warning_of_an_outage() {
+        let (shown, failed) = (ViewPart::Shown(Rc::new(1)), ViewPart::Failed("why".to_owned()));
+        for (value, is_denied, has_outage, expected) in [
+            (None, None, false, ViewPart::Loading),
+            (Some(1), None, false, shown.clone()),
+            (Some(1), Some(false), false, failed.clone()),
+            (Some(1), Some(true), false, ViewPart::NotAllowed),
+            (Some(1), Some(false), true, shown.clone()),
+            (Some(1), Some(true), true, shown),
+            (None, Some(true), true, failed),
+        ] {
+            let failure = is_denied.map(|is_denied| CallFailure { is_denied, reason: "why".to_owned() });
+            assert_eq!(part_of(LastAnswer { value: value.map(Rc::new), failure }, has_outage), expected);
+        }
+    }
+
+    #[test]
+    fn a_joined_list_lacks_only_what_the_login_may_not_read() {
+        use ViewPart::{Failed, Loading, NotAllowed, Shown};
+        assert_eq!(merged([Shown(vec![1]), NotAllowed, Shown(vec![2])]), Shown(vec![1, 2]));
+        assert_eq!(merged::<u8>([NotAllowed, NotAllowed]), NotAllowed);
+        assert_eq!(merged([Shown(vec![1]), Loading]), Loading);
+        assert_eq!(merged([Loading, Failed("why".into()), Shown(vec![1])]), Failed("why".into()));
+    }
+}

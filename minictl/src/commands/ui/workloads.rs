@@ -1,0 +1,239 @@
+//! The facts of workloads that the page keeps. An *app* is a workload that no other workload owns.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::rc::Rc;
+
+use minipod_api_types::{CronJob, DaemonSet, Deployment, ReplicaSet, ReplicationController, StatefulSet};
+use minipod_page::{AppName, Health, StateText, TitledFact};
+use minipod_proto::releases::ReleaseVerdict;
+use minipod_proto::sleep::{CannotWake, Settings, Sleeping, State};
+use minipod_proto::v1::{Object, ObjectMeta};
+use minipod_proto::{Kind, Resource, claims, templates};
+
+use super::board::ObjectSummary;
+use crate::fields;
+use crate::view::age;
+use crate::view::progress::{self, UpdateProgress};
+
+/// The kinds that replace their pods when their template changes.
+const ROLLING_KINDS: [Kind; 3] = [Kind::Deployment, Kind::StatefulSet, Kind::DaemonSet];
+const REVISION: &str = "deployment.kubernetes.io/revision";
+
+/// Names a workload.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
+pub struct WorkloadName {
+    pub namespace: String,
+    pub kind: Kind,
+    pub name: String,
+}
+
+impl WorkloadName {
+    /// The workload that controls an object.
+    pub fn owner_of(meta: &ObjectMeta) -> Option<WorkloadName> {
+        let owner = meta.controller()?;
+        // Operators have kinds with the same names in their own groups.
+        let kind = templates::KINDS
+            .into_iter()
+            .find(|kind| kind.name() == owner.kind && kind.api_version() == owner.api_version)?;
+        Some(WorkloadName { namespace: meta.namespace.clone(), kind, name: owner.name.clone() })
+    }
+}
+
+/// A workload.
+pub struct WorkloadSummary {
+    name: WorkloadName,
+    owner: Option<WorkloadName>,
+    /// `None` for a workload with an owner.
+    pub app: Option<AppSummary>,
+}
+
+/// An app.
+pub struct AppSummary {
+    pub name: AppName,
+    pub object: Object,
+    pub state: StateText,
+    /// The labels of its first pod.
+    pub labels: BTreeMap<String, String>,
+    pub claims: BTreeSet<String>,
+}
+
+impl ObjectSummary for WorkloadSummary {
+    fn of(object: Object) -> Option<WorkloadSummary> {
+        let (kind, meta) = (object.kind_of()?, object.meta());
+        let name = WorkloadName { namespace: meta.namespace.clone(), kind, name: meta.name.clone() };
+        let owner = WorkloadName::owner_of(meta);
+        let app = owner.is_none().then(|| AppSummary::new(&name, object));
+        Some(WorkloadSummary { name, owner, app })
+    }
+}
+
+impl AppSummary {
+    fn new(WorkloadName { namespace, kind, name }: &WorkloadName, object: Object) -> AppSummary {
+        let pods = templates::pods_of(&object);
+        AppSummary {
+            name: AppName { namespace: namespace.clone(), name: name.clone(), kind: kind.name().to_ascii_lowercase() },
+            state: state(*kind, &object),
+            labels: pods.first().map(|pod| pod.meta().labels.clone()).unwrap_or_default(),
+            claims: pods.iter().flat_map(claims::of_pod).map(str::to_owned).collect(),
+            object,
+        }
+    }
+
+    /// Such as `after 15m`. Empty if the app cannot sleep.
+    pub fn sleep_setting(&self) -> String {
+        let settings = Settings::read(&self.object.meta().annotations).ok().flatten();
+        settings.map(|settings| format!("after {}", age::human(settings.after_s.into()))).unwrap_or_default()
+    }
+
+    /// The revision, the images, and how far the pods have them.
+    pub fn release(&self) -> Vec<TitledFact> {
+        let meta = self.object.meta();
+        let revision =
+            meta.annotations.get(REVISION).map(|revision| TitledFact::new("Revision", Health::Neutral, revision));
+        let mut facts = Vec::from_iter(revision);
+        for container in &templates::pod_of(&self.object).unwrap_or_default().spec().containers {
+            facts.push(TitledFact::new(format!("Image of {}", container.name), Health::Neutral, &container.image));
+        }
+        if self.object.kind_of().is_some_and(|kind| ROLLING_KINDS.contains(&kind)) {
+            facts.push(match progress::of(&self.object) {
+                UpdateProgress::Done => TitledFact::new("Rollout", Health::Good, "complete"),
+                UpdateProgress::Going(state) => TitledFact::new("Rollout", Health::Changing, state),
+                UpdateProgress::Stuck(why) => TitledFact::new("Rollout", Health::Failing, format!("the app {why}")),
+            });
+        }
+        let verdict = ReleaseVerdict::of(meta).map(|verdict| verdict.phase.reason());
+        facts.extend(verdict.map(|phase| TitledFact::new("Guarded release", Health::Neutral, phase)));
+        facts
+    }
+}
+
+fn state(kind: Kind, object: &Object) -> StateText {
+    let Some((ready, wanted)) = pod_counts(kind, object) else {
+        return if kind == Kind::CronJob { cron_job_state(object) } else { job_state(object) };
+    };
+    let status = &object.to_json()["status"];
+    let counts = format!("{ready} of {wanted} ready");
+    match (
+        Sleeping::of(status).map(|sleeping| sleeping.state),
+        ROLLING_KINDS.contains(&kind).then(|| progress::of(object)),
+    ) {
+        _ if CannotWake::while_down(status).is_some() => StateText::new(Health::Failing, "cannot wake"),
+        (Some(State::WakeFailed), _) => StateText::new(Health::Failing, "cannot wake"),
+        (Some(State::Frozen | State::Stopped | State::FallingAsleep), _) => StateText::new(Health::Asleep, "asleep"),
+        (Some(State::Waking), _) => StateText::new(Health::Changing, "waking"),
+        (_, Some(UpdateProgress::Stuck(_))) => StateText::new(Health::Warning, format!("{counts}, rollout stopped")),
+        _ if wanted == 0 => StateText::new(Health::Neutral, "wants no pod"),
+        _ if ready < wanted => StateText::new(Health::Warning, counts),
+        (_, Some(UpdateProgress::Going(_))) => StateText::new(Health::Changing, format!("{counts}, rolling out")),
+        _ => StateText::new(Health::Good, counts),
+    }
+}
+
+/// The ready and the wanted pods. `None` for a kind whose pods end.
+fn pod_counts(kind: Kind, object: &Object) -> Option<(i64, i64)> {
+    macro_rules! replicas {
+        ($kind:ident) => {{
+            let $kind { spec, status, .. } = $kind::of(object);
+            Some((status.ready_replicas, spec.replicas))
+        }};
+    }
+    match kind {
+        Kind::Deployment => replicas!(Deployment),
+        Kind::StatefulSet => replicas!(StatefulSet),
+        Kind::ReplicaSet => replicas!(ReplicaSet),
+        Kind::ReplicationController => replicas!(ReplicationController),
+        Kind::DaemonSet => {
+            let status = DaemonSet::of(object).status;
+            Some((status.number_ready, status.desired_number_scheduled))
+        }
+        _ => None,
+    }
+}
+
+fn cron_job_state(object: &Object) -> StateText {
+    let spec = CronJob::of(object).spec;
+    let text = if spec.suspend { "suspended".to_owned() } else { format!("runs at {}", spec.schedule) };
+    StateText::new(Health::Neutral, text)
+}
+
+fn job_state(object: &Object) -> StateText {
+    let conditions = fields::conditions(object);
+    let holds = |name: &str| conditions.iter().any(|condition| condition.r#type == name && condition.status == "True");
+    let ends = [("Complete", Health::Done), ("Failed", Health::Failing), ("Suspended", Health::Neutral)];
+    let (word, health) = ends.into_iter().find(|(name, _)| holds(name)).unwrap_or(("running", Health::Changing));
+    StateText::new(health, word.to_ascii_lowercase())
+}
+
+/// Finds the app to which an object belongs.
+pub struct AppIndex<'a>(BTreeMap<&'a WorkloadName, &'a WorkloadSummary>);
+
+impl<'a> AppIndex<'a> {
+    pub fn new(workloads: impl IntoIterator<Item = &'a Rc<WorkloadSummary>>) -> AppIndex<'a> {
+        AppIndex(workloads.into_iter().map(|workload| (&workload.name, workload.as_ref())).collect())
+    }
+
+    /// The workload itself, or its owner.
+    pub fn app_of(&self, workload: Option<&WorkloadName>) -> Option<&'a AppSummary> {
+        let workload: &'a WorkloadSummary = self.0.get(workload?)?;
+        let top: &'a WorkloadSummary =
+            workload.owner.as_ref().map_or(Some(workload), |owner| self.0.get(owner).copied())?;
+        top.app.as_ref()
+    }
+
+    pub fn name_of(&self, workload: Option<&WorkloadName>) -> Option<AppName> {
+        self.app_of(workload).map(|app| app.name.clone())
+    }
+
+    /// The app of each claim, by the claim's namespace and name.
+    pub fn claim_users(&self) -> BTreeMap<(&'a str, &'a str), &'a AppSummary> {
+        let mut users = BTreeMap::new();
+        for app in self.0.values().copied().filter_map(|workload| workload.app.as_ref()) {
+            users.extend(app.claims.iter().map(|claim| ((app.name.namespace.as_str(), claim.as_str()), app)));
+        }
+        users
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::{Value, json};
+
+    use super::*;
+
+    fn workload(kind: Kind, fields: Value) -> Rc<WorkloadSummary> {
+        let mut json = json!({"apiVersion": kind.api_version(), "kind": kind.name(), "metadata": {"name": "web"}});
+        json_patch::merge(&mut json, &fields);
+        Rc::new(WorkloadSummary::of(Object::from_json(kind, json).expect("an object")).expect("a workload"))
+    }
+
+    #[test]
+    fn the_state_of_an_app_tells_sleep_from_a_fault() {
+        let sleep = |reason: &str| json!([{"type": "Sleeping", "reason": reason, "message": "", "lastTransitionTime": "1970-01-01T00:00:10Z"}]);
+        let pods = |ready, updated| json!({"replicas": 2, "readyReplicas": ready, "availableReplicas": ready, "updatedReplicas": updated});
+        let late = json!([{"type": "Progressing", "reason": "ProgressDeadlineExceeded"}]);
+        for (kind, status, health, text) in [
+            (Kind::Deployment, pods(2, 2), Health::Good, "2 of 2 ready"),
+            (Kind::Deployment, pods(2, 1), Health::Changing, "2 of 2 ready, rolling out"),
+            (Kind::StatefulSet, pods(1, 2), Health::Warning, "1 of 2 ready"),
+            (Kind::Deployment, json!({"conditions": late}), Health::Warning, "0 of 2 ready, rollout stopped"),
+            (Kind::Deployment, json!({"conditions": sleep("Stopped")}), Health::Asleep, "asleep"),
+            (Kind::Deployment, json!({"conditions": sleep("WakeFailed")}), Health::Failing, "cannot wake"),
+            (Kind::Job, json!({"conditions": [{"type": "Failed", "status": "True"}]}), Health::Failing, "failed"),
+        ] {
+            let summary = workload(kind, json!({"spec": {"replicas": 2}, "status": status}));
+            assert_eq!(summary.app.as_ref().expect("an app").state, StateText::new(health, text));
+        }
+    }
+
+    #[test]
+    fn only_a_workload_as_owner_keeps_a_workload_from_being_an_app() {
+        let owned_by = |api_version: &str| {
+            let owner = json!({"apiVersion": api_version, "kind": "Deployment", "name": "web", "controller": true});
+            workload(Kind::ReplicaSet, json!({"metadata": {"ownerReferences": [owner]}}))
+        };
+        for (api_version, kind_of_app) in [("apps/v1", "deployment"), ("operator.example/v1", "replicaset")] {
+            let all = [owned_by(api_version), workload(Kind::Deployment, json!({}))];
+            assert_eq!(AppIndex::new(&all).name_of(Some(&all[0].name)).expect("an app").kind, kind_of_app);
+        }
+    }
+}
