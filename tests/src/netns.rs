@@ -32,6 +32,12 @@ impl Netns {
         Ok(Netns(format!("/proc/{}/ns/net", process.pid).into()))
     }
 
+    /// The namespace of a process. The value is valid while the process runs.
+    #[must_use]
+    pub fn of_process(pid: u32) -> Netns {
+        Netns(format!("/proc/{pid}/ns/net").into())
+    }
+
     /// A command that runs in the namespace.
     #[must_use]
     pub fn command(&self, program: &str) -> Command {

@@ -24,6 +24,7 @@ mod manual;
 mod nfs;
 mod no_nodes;
 mod node_pages;
+mod page;
 mod recovery;
 mod releases;
 mod replicas;

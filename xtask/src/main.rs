@@ -51,6 +51,7 @@ usage: cargo xtask COMMAND
   judge                   run kubectl 1.33, helm and Kubernetes' controllers against a cluster, and compare with a real API server
   conformance --programs DIR [--focus REGEX] [--skip REGEX] [--label-filter QUERY] [--bin-dir DIR]
                          run Kubernetes' conformance suite from DIR against two new clusters (docs/development/conformance.md)
+  picture                 make docs/page.png: `minictl ui` for a real cluster with the examples and one problem
   setup                   install the Debian packages that are missing
   images                  build target/images/*.oci.tar from Debian's packages, those of the example tomcat-war too
   bench NAME [--quick-build|--debug-build]   run a benchmark on a release build, or on one that is quicker to make;
@@ -84,6 +85,7 @@ fn main() -> ExitCode {
         ["install-test"] => install_test::run(),
         ["judge"] => judge::run(),
         ["conformance", arguments @ ..] => conformance::run(arguments),
+        ["picture"] => picture(),
         ["setup"] => [setup::BASE, setup::QUEUE, setup::CHAOS].into_iter().try_for_each(setup::install),
         ["images"] => setup::install(setup::BASE).and_then(|()| images::build_all()),
         ["bench", arguments @ ..] => bench::run(arguments),
@@ -110,6 +112,22 @@ fn main() -> ExitCode {
 fn cases(directory: &str) -> Result<(), String> {
     programs::build_binaries(&["minipod-scheduler-cases"])?;
     run::command(std::process::Command::new(run::bin_dir().join("minipod-scheduler-cases")).arg(directory))
+}
+
+/// Runs the test that makes the picture of README.md, and puts the picture into `docs` with 256 colours.
+fn picture() -> Result<(), String> {
+    const MAX_BYTES: u64 = 150_000;
+    setup::install(setup::PICTURE)?;
+    suite::test(&["page::picture::"])?;
+    let (made, kept) = (run::target().join("test/page/picture.png"), run::root().join("docs/page.png"));
+    let mut reduce = std::process::Command::new("pngquant");
+    run::command(reduce.args(["--force", "--nofs", "--strip", "--output"]).arg(&kept).arg(made))?;
+    let bytes = kept.metadata().map_err(|e| format!("read {}: {e}", kept.display()))?.len();
+    if bytes > MAX_BYTES {
+        return Err(format!("docs/page.png has {bytes} bytes, want at most {MAX_BYTES}"));
+    }
+    run::step("docs/page.png is new");
+    Ok(())
 }
 
 /// Installs the missing packages, builds the programs and the images, and runs `minictl demo`.

@@ -65,6 +65,7 @@ const DAEMONS: &[(&str, &str)] = &[
     ("haproxy", "haproxy"),
     ("knot", "knot"),
     ("nginx", "nginx"),
+    ("prometheus-alertmanager", "prometheus-alertmanager"),
     ("etcd-server", "etcd"),
     ("docker-registry", "docker-registry"),
     ("postgresql", "postgresql"),
@@ -96,11 +97,15 @@ pub const CHAOS: &[Need] = &[
     need("vde-wirefilter", "wirefilter", "delays and reorders them"),
 ];
 
-/// Packages that the test with a browser needs.
+/// Packages that the tests with a browser need.
 pub const BROWSER: &[Need] = &[
     need("chromium-headless-shell", "chromium-headless-shell", "the browser"),
     need("libnss3-tools", "certutil", "lets it trust the cluster's CA"),
+    need("fonts-inter", "/usr/share/fonts/opentype/inter", "the letters in the screenshots of the page"),
 ];
+
+/// Packages that `cargo xtask picture` needs in addition to [`BROWSER`].
+pub const PICTURE: &[Need] = &[need("pngquant", "pngquant", "makes the picture small")];
 
 /// Packages that the test of docs/guides/first-hour.md needs.
 pub const FIRST_HOUR: &[Need] = &[
@@ -108,6 +113,10 @@ pub const FIRST_HOUR: &[Need] = &[
     // This package has the server's program too, and starts no daemon.
     need("redis-tools", "redis-check-rdb", "the image of the database"),
 ];
+
+/// Packages that the comparison of the alarms' format needs.
+pub const ALERTMANAGER: &[Need] =
+    &[need("prometheus-alertmanager", "prometheus-alertmanager", "its messages are the model for ours")];
 
 /// Packages that the benchmarks against podman need.
 pub const PODMAN: &[Need] = &[

@@ -52,9 +52,11 @@ const HEAVY: &[(&str, &str)] = &[
 
 /// The tests of the step `long`, in the same form.
 const LONG: &[(&str, &str)] = &[
+    ("apiserver/alarms", "alertmanager::"),
     ("tests", "clocks::every_jump"),
     ("tests", "compose::first_hour::"),
     ("tests", "gateway::browser::"),
+    ("tests", "page::"),
     ("tests", "releases::long::"),
     ("tests install", "troubles::three_api_servers"),
 ];

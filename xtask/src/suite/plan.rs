@@ -118,7 +118,9 @@ fn build_matching(
     for (target, test) in tests.iter().filter(|(target, test)| matches(target, test)) {
         chosen.entry((*target).clone()).or_default().extend(test.split("::").next().map(str::to_owned));
     }
-    for (module, needs) in [("gateway::browser::", setup::BROWSER), ("compose::first_hour::", setup::FIRST_HOUR)] {
+    let browsers = ["gateway::browser::", "page::"].map(|module| (module, setup::BROWSER));
+    let others = [("compose::first_hour::", setup::FIRST_HOUR), ("alertmanager::", setup::ALERTMANAGER)];
+    for (module, needs) in browsers.into_iter().chain(others) {
         if tests.iter().any(|(target, test)| test.starts_with(module) && matches(target, test)) {
             setup::install(needs)?;
         }
@@ -141,6 +143,7 @@ fn download(steps: &[Step]) -> Result<(), String> {
     if steps.contains(&Step::Long) {
         setup::install(setup::BROWSER)?;
         setup::install(setup::FIRST_HOUR)?;
+        setup::install(setup::ALERTMANAGER)?;
     }
     if steps.contains(&Step::Vm) || steps.contains(&Step::Long) { vm::install() } else { Ok(()) }
 }

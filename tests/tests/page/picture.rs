@@ -1,0 +1,33 @@
+//! The picture in README.md. `cargo xtask picture` runs this test, and makes `docs/page.png` from its screenshot.
+
+use minipod_tests::cluster::example;
+
+use super::browser::Browser;
+use super::{ServedPage, create_in, hasty_cluster, run, save};
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_examples_with_one_problem_make_a_picture() {
+    let cluster = hasty_cluster(&[("node-a", "4Gi"), ("node-b", "2Gi"), ("node-c", "2Gi")]).await;
+    for (namespace, files) in [("shop", "shop co-scheduling"), ("home", "sleep guarded-release")] {
+        run(&cluster, &format!("create namespace {namespace}"));
+        for file in files.split(' ') {
+            create_in(&cluster, namespace, &example(&format!("{file}.yaml"))).await;
+        }
+    }
+    create_in(&cluster, "shop", include_str!("../../testdata/page/mailer.yaml")).await;
+    for (app, namespace) in [("shop", "shop"), ("greeter", "home")] {
+        run(&cluster, &format!("expose deployment/{app} --host {app}.home.internal -n {namespace}"));
+    }
+
+    let browser = Browser::start().await;
+    let page = ServedPage::start(&browser, &["--server", cluster.local.server()]).await;
+    let tab = browser.open(&page.url_with_key()).await;
+    tab.resize((1_280, 600)).await;
+    tab.until_text("#apps", &["3 of 3 ready", "2 of 2 ready", "asleep"]).await;
+    tab.until_text("#problems", &["deployment/mailer"]).await;
+    tab.until("document.querySelectorAll('.problem').length === 1 && document.querySelector('.node.good rect.used')")
+        .await;
+    tab.until("document.querySelectorAll('#apps .asleep').length === 2 && !document.querySelector('.changing')").await;
+    save(&tab, "picture").await;
+    cluster.local.stop().expect("taken down");
+}
