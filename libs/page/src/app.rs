@@ -33,7 +33,7 @@ pub fn app_view(frame: &PageFrame, view: &AppView) -> String {
                 (widgets::why(&view.why, &target))
                 (optional("urls", "Addresses", &entrances, &view.addresses, addresses))
                 (section("pods", "Pods", &format!("minictl get pods -o wide -n {namespace}"), pods))
-                (optional("gone", "Deleted pods", &format!("minictl logs {target} --gone"), &view.gone_pods, |pods| {
+                (optional("gone", "Deleted pods", &format!("minictl logs {target} --list"), &view.gone_pods, |pods| {
                     gone_table(pods, &app.namespace)
                 }))
             }

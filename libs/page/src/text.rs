@@ -10,7 +10,8 @@ const MAX_CHARS: usize = 2_000;
 pub(crate) fn with_visible_controls(html: &str) -> String {
     let mut visible = String::with_capacity(html.len());
     for character in html.chars() {
-        let turns_text = matches!(character, '\u{2028}'..='\u{202e}' | '\u{2066}'..='\u{2069}' | '\u{200e}' | '\u{200f}' | '\u{61c}');
+        let turns_text = matches!(character, '\u{2028}'..='\u{202e}' | '\u{2066}'..='\u{2069}')
+            || matches!(character, '\u{200e}' | '\u{200f}' | '\u{61c}');
         if turns_text || (character.is_control() && !matches!(character, '\n' | '\t')) {
             visible.extend(character.escape_default());
         } else {

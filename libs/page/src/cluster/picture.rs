@@ -13,7 +13,7 @@ use crate::{Health, NodeBox, NodeGauge, PageRoute, PodTile, ViewPart};
 /// With more nodes, those in trouble get the boxes.
 const MAX_BOXES: usize = 12;
 /// The number of further nodes that a folded list names.
-const MAX_LISTED: usize = 300;
+const MAX_LISTED: usize = 200;
 const AMONG_OTHERS: TileLimits = TileLimits { named: 4, single: 48, stacks: 9 };
 const ALONE: TileLimits = TileLimits { named: 50, single: 500, stacks: 100 };
 
@@ -160,12 +160,13 @@ fn further_nodes(nodes: &[NodeWithPods]) -> Markup {
             }
             ul {
                 @for node in nodes.iter().take(MAX_LISTED) {
-                    @let health = node.health().min(node.worst_pod());
+                    @let troubled = node.pods.iter().map(|pod| pod.state.health).filter(|health| health.is_trouble());
                     li data-key=(node.name) {
                         a href=(PageRoute::Node(node.name.to_owned()).href()) title=(node.name) {
-                            (state(health, node.name))
-                            span.unseen { ", " (health.words()) ", " }
-                            small { (counted(node.pods.len(), "pod")) }
+                            (state(node.health(), node.name))
+                            @if let Some(facts) = node.facts { span.unseen { ", " (text::cut(&facts.state.text)) } }
+                            " "
+                            small { (tally(troubled)) (counted(node.pods.len(), "pod")) }
                         }
                     }
                 }

@@ -35,7 +35,8 @@ fn choices(view: &PodView) -> Markup {
                 @for (container, is_previous) in logs {
                     @let (namespace, name) = (view.pod.namespace.clone(), view.pod.name.clone());
                     @let gone_uid = view.gone_uid.clone().unwrap_or_default();
-                    @let route = PageRoute::Pod { namespace, name, gone_uid, container: container.clone(), is_previous };
+                    @let route =
+                        PageRoute::Pod { namespace, name, gone_uid, container: container.clone(), is_previous };
                     @let is_shown = *container == view.log.container && is_previous == view.log.is_previous;
                     a href={ (route.href()) "#log" } aria-current=[is_shown.then_some("page")] title=(container) {
                         (container) @if is_previous { ", previous run" }
