@@ -1,0 +1,248 @@
+//! Chooses the problems of a case. One trouble gives one problem, which names the root cause.
+
+use std::collections::BTreeSet;
+
+use minipod_proto::{Kind, v1::Time};
+
+use super::{Case, PodSymptom};
+use crate::{
+    Problem, ProblemId, ProblemKind, ProblemObject, Severity,
+    findings::{Finding, PodCounts, Relation},
+    look::Look,
+    pods::{self, Symptom},
+    problem::{minictl, one_line},
+    warnings::Warnings,
+};
+
+/// The kinds that symptoms can become. A pod counts for the first one that it is due for.
+const OF_PODS: [ProblemKind; 8] = [
+    ProblemKind::PodOutOfMemory,
+    ProblemKind::PodCrashing,
+    ProblemKind::PodImageMissing,
+    ProblemKind::PodUnschedulable,
+    ProblemKind::PodFailed,
+    ProblemKind::PodNotStarting,
+    ProblemKind::PodNotReady,
+    ProblemKind::PodNotEnding,
+];
+
+/// A state that has lasted long enough.
+enum Candidate<'a> {
+    Found(&'a Finding),
+    Pods(ProblemKind, Vec<PodSymptom<'a>>),
+}
+
+impl Candidate<'_> {
+    fn kind(&self) -> ProblemKind {
+        match self {
+            Candidate::Found(finding) => finding.problem.id.kind,
+            Candidate::Pods(kind, _) => *kind,
+        }
+    }
+}
+
+/// Reports the problems of a case.
+pub(super) fn report(subject: &ProblemObject, case: &Case, warnings: &Warnings, look: &mut Look) {
+    for finding in case.findings.iter().filter(|finding| finding.relation == Relation::Apart) {
+        look.report(finding.since, finding.problem.clone());
+    }
+    let chosen = choose(subject, case, look);
+    for candidate in &chosen {
+        // The pods that a lost node has held up need a moment after its return.
+        let is_cause = matches!(candidate, Candidate::Found(finding) if finding.relation == Relation::Cause);
+        if !is_cause && look.may_recover(&id_of(subject, candidate.kind())) {
+            continue;
+        }
+        let (since, mut problem) = match candidate {
+            Candidate::Found(finding) => (finding.since, of_finding(finding, case, warnings, look)),
+            Candidate::Pods(kind, due) => of_pods(id_of(subject, *kind), due, warnings, look),
+        };
+        if serves_nothing(subject, candidate, look) {
+            problem.severity = Severity::Critical;
+        }
+        look.list(since, problem);
+    }
+    await_more(subject, case, case.is_explained || !chosen.is_empty(), look);
+}
+
+fn id_of(subject: &ProblemObject, kind: ProblemKind) -> ProblemId {
+    ProblemId { object: subject.clone(), kind }
+}
+
+fn choose<'a>(subject: &ProblemObject, case: &'a Case, look: &mut Look) -> Vec<Candidate<'a>> {
+    let mut lasting = |relation| {
+        let findings = case.findings.iter().filter(|finding| finding.relation == relation);
+        findings.filter(|found| has_lasted(found, look) && !may_start(found, case, look)).collect::<Vec<_>>()
+    };
+    let (cause, refusal) = (lasting(Relation::Cause).pop(), lasting(Relation::Refusal).pop());
+    let effects = if case.is_explained { Vec::new() } else { lasting(Relation::Effect) };
+    let of_pods = due_pods(subject, case, look);
+    // An effect that has begun first stays, so that its trouble sends no second alarm. Its cause names the pod's state.
+    let begun = effects.iter().copied().find(|effect| refusal.is_none() && look.has_begun(&effect.problem.id));
+    if let Some(explaining) = cause.or(begun) {
+        of_pods.iter().for_each(|hidden| look.hide(id_of(subject, hidden.kind())));
+        return vec![Candidate::Found(explaining)];
+    }
+    let roots: Vec<Candidate> = refusal.map(Candidate::Found).into_iter().chain(of_pods).collect();
+    if roots.is_empty() { effects.into_iter().take(1).map(Candidate::Found).collect() } else { roots }
+}
+
+/// The pods whose symptoms have lasted, by kind.
+fn due_pods<'a>(subject: &ProblemObject, case: &'a Case, look: &mut Look) -> Vec<Candidate<'a>> {
+    let (mut candidates, mut counted) = (Vec::new(), BTreeSet::new());
+    let is_crashing = look.has_begun(&id_of(subject, ProblemKind::PodCrashing));
+    for kind in OF_PODS.into_iter().filter(|kind| !is_crashing || *kind != ProblemKind::PodOutOfMemory) {
+        let has_begun = look.has_begun(&id_of(subject, kind));
+        let open = case.symptoms.iter().copied().filter(|found| !counted.contains(found.key));
+        let of_kind =
+            open.filter(|found| found.symptom.kind() == Some(kind) || (has_begun && found.symptom.fits(kind)));
+        let due: Vec<PodSymptom> = of_kind.filter(|found| is_due(*found, has_begun, look)).collect();
+        counted.extend(due.iter().map(|found| found.key));
+        candidates.extend((!due.is_empty()).then_some(Candidate::Pods(kind, due)));
+    }
+    candidates
+}
+
+/// Whether a symptom has lasted long enough to begin a problem, or to prolong one that `has_begun`.
+pub(super) fn is_due(found: PodSymptom, has_begun: bool, look: &mut Look) -> bool {
+    let Some(kind) = found.symptom.kind() else { return false };
+    match found.symptom {
+        Symptom::Fails(streak) => {
+            if let Some(end_ms) = streak.end_ms() {
+                look.has_come_ms(end_ms);
+            }
+            let is_loop = streak.is_loop(found.earliest_ms, look.patience);
+            has_begun || streak.is_grave() || (is_loop && look.is_due(ProblemKind::PodCrashing, i64::MIN))
+        }
+        // No healthy pod passes through these states.
+        Symptom::Waits(_)
+            if has_begun && matches!(kind, ProblemKind::PodImageMissing | ProblemKind::PodUnschedulable) =>
+        {
+            true
+        }
+        Symptom::Waits(wait) => {
+            let since_ms = if has_begun { wait.since_ms } else { wait.since_ms.max(found.earliest_ms) };
+            let granted_ms =
+                if kind == ProblemKind::PodImageMissing { 0 } else { wait.granted_s.saturating_mul(1_000) };
+            look.is_due(kind, since_ms.saturating_add(granted_ms))
+        }
+    }
+}
+
+fn has_lasted(finding: &Finding, look: &mut Look) -> bool {
+    let id = &finding.problem.id;
+    look.has_begun(id) || look.is_due(id.kind, look.since_ms(id, finding.since))
+}
+
+/// Whether a workload without a ready pod has one that is still within its time. Younger pods do not count, or a
+/// workload whose pods are evicted again and again would never have a problem.
+fn may_start(finding: &Finding, case: &Case, look: &Look) -> bool {
+    let id = &finding.problem.id;
+    let oldest_ms = look.since_ms(id, finding.since).saturating_add(look.patience.ms(id.kind.lasts_s()) / 2);
+    let starts = |found: &PodSymptom| {
+        matches!(found.symptom, Symptom::Waits(wait) if !wait.has_failed) && found.pod.created_ms <= oldest_ms
+    };
+    id.kind == ProblemKind::NoReadyPod && !look.has_begun(id) && case.symptoms.iter().any(starts)
+}
+
+/// Notes the states that may become a problem, and keeps those problems from ending whose end is not certain.
+fn await_more(subject: &ProblemObject, case: &Case, is_explained: bool, look: &mut Look) {
+    for finding in case.findings.iter().filter(|finding| finding.relation != Relation::Apart) {
+        let is_excused = is_explained || (has_lasted(finding, look) && may_start(finding, case, look));
+        match finding.relation == Relation::Effect && is_excused {
+            true => look.hide(finding.problem.id.clone()),
+            false => look.wait(finding.problem.id.clone(), finding.since),
+        }
+    }
+    for kind in OF_PODS {
+        let id = id_of(subject, kind);
+        // A pod that has replaced a troubled one may need long until it shows the same trouble.
+        let replaced_until_ms = look.lingers_until_ms(&id);
+        let is_open = |found: &PodSymptom| {
+            matches!(found.symptom, Symptom::Waits(wait) if wait.kind.is_some())
+                && replaced_until_ms.is_some_and(|until_ms| found.pod.created_ms <= until_ms)
+        };
+        if (!is_explained && case.symptoms.iter().any(is_open)) || case.excused.iter().any(|symptom| symptom.fits(kind))
+        {
+            look.hide(id.clone());
+        }
+        if case.symptoms.iter().any(|found| found.symptom.fits(kind)) {
+            look.doubt(id);
+        }
+    }
+}
+
+/// The cause that a pod shows, its name, and the container whose log may show more. `None` if the pod is gone.
+fn read_pod(found: &PodSymptom, warnings: &Warnings, look: &Look) -> Option<(String, String, String)> {
+    let stored = look.view.get(Kind::Pod, found.key)?;
+    let warning = warnings.message(&stored.meta().namespace, &found.pod.uid);
+    let (cause, container) = pods::describe(stored.as_pod()?, found.symptom, warning, look.view);
+    Some((cause, stored.meta().name.clone(), container))
+}
+
+fn of_pods(id: ProblemId, due: &[PodSymptom], warnings: &Warnings, look: &Look) -> (Option<Time>, Problem) {
+    let since_ms = |found: &PodSymptom| match found.symptom {
+        Symptom::Waits(wait) => wait.since_ms.max(found.earliest_ms),
+        Symptom::Fails(streak) => streak.since_ms,
+    };
+    let mut problem = Problem::new(id.kind, id.object.clone(), "its pod has just gone", id.object.command("why"));
+    // The symptoms of one pod follow each other.
+    let pods: Vec<&PodSymptom> = due.chunk_by(|left, right| left.key == right.key).map(|of_pod| &of_pod[0]).collect();
+    problem.count = pods.len() as u32;
+    let shown = due.iter().find_map(|found| Some((found, read_pod(found, warnings, look)?)));
+    if let Some((found, (cause, pod, container))) = shown {
+        let namespace = &found.pod.owner.namespace;
+        problem.cause = one_line(&cause);
+        problem.command = match found.symptom {
+            Symptom::Fails(streak) if !streak.is_out_of_memory => {
+                minictl(&["logs", &pod, "-c", &container, "-p"], namespace)
+            }
+            _ => minictl(&["why", &format!("pod/{pod}")], namespace),
+        };
+        if !container.is_empty() && *namespace == id.object.namespace {
+            (problem.pod, problem.container) = (pod, container);
+        }
+    }
+    for found in pods.iter().filter(|_| id.object.namespace.is_empty()) {
+        *problem.affected_pods.entry(found.pod.owner.namespace.clone()).or_default() += 1;
+    }
+    (due.iter().map(since_ms).min().map(Time::from_unix_ms), problem)
+}
+
+/// Adds what the newest troubled pod shows, if the finding itself says only that pods have failed or are missing.
+fn of_finding(finding: &Finding, case: &Case, warnings: &Warnings, look: &Look) -> Problem {
+    let mut problem = finding.problem.clone();
+    let is_of_job = problem.id.kind == ProblemKind::JobFailed;
+    let rank = |found: &&PodSymptom| {
+        let has_failed = !matches!(found.symptom, Symptom::Waits(wait) if !wait.has_failed);
+        (has_failed, found.pod.created_ms)
+    };
+    // A pod that is younger than the failure belongs to a later run.
+    let is_of_run = |found: &&PodSymptom| finding.since.is_some_and(|time| found.pod.created_ms <= time.unix_ms());
+    let telling = case.symptoms.iter().filter(|found| !is_of_job || is_of_run(found)).max_by_key(rank);
+    if let Some(found) = telling.filter(|_| is_of_job || finding.relation == Relation::Effect)
+        && let Some((cause, pod, container)) = read_pod(found, warnings, look)
+    {
+        problem.cause = one_line(&format!("{}; {cause}", problem.cause));
+        if !container.is_empty() {
+            (problem.pod, problem.container) = (pod, container);
+        }
+    }
+    problem
+}
+
+/// A crashing pod without a probe is ready for a moment after each start, so the count of ready pods is not enough.
+fn serves_nothing(subject: &ProblemObject, chosen: &Candidate, look: &Look) -> bool {
+    let Some(counts) = subject.get(look.view).and_then(|stored| PodCounts::of(&stored)) else { return false };
+    let is_loop = |found: &&PodSymptom| matches!(found.symptom, Symptom::Fails(streak) if streak.is_loop(i64::MIN, look.patience));
+    match chosen {
+        Candidate::Pods(ProblemKind::PodCrashing | ProblemKind::PodOutOfMemory, due) => {
+            let looping = due
+                .chunk_by(|left, right| left.key == right.key)
+                .filter(|of_pod| of_pod.iter().any(|found| is_loop(&found)));
+            let looping = looping.count() as i64;
+            looping > 0 && (counts.is_down() || looping >= counts.present)
+        }
+        _ => counts.is_down(),
+    }
+}

@@ -1,0 +1,248 @@
+//! Collects the symptoms and findings of each workload into a *case*, and sets aside those that a node, a claim or the
+//! scheduler explains. `choice.rs` makes problems of the rest.
+
+mod choice;
+
+use std::collections::BTreeMap;
+
+use minipod_api_types::{ClusterView, CronJob, Job, SharedObject};
+use minipod_decisions::{jobs, users};
+use minipod_proto::{
+    Kind, Resource, claims,
+    v1::{Pod, Time},
+};
+
+use crate::{
+    ProblemId, ProblemKind, ProblemObject,
+    findings::{Finding, PodCounts},
+    look::Look,
+    nodes::{self, SuspectNodes, Toll},
+    pods::{SuspectPod, Symptom},
+    tracker::Suspects,
+};
+
+/// A look reads at most so many waiting pods of one workload. The others count as the last one does.
+const MAX_READ_PODS: usize = 16;
+
+/// A symptom, and the pod that has it.
+#[derive(Clone, Copy)]
+struct PodSymptom<'a> {
+    key: &'a str,
+    pod: &'a SuspectPod,
+    symptom: Symptom<'a>,
+    /// The pod has had no chance before its node was ready.
+    earliest_ms: i64,
+}
+
+/// All that is known about the troubles of one workload, Sidecar or other object.
+#[derive(Default)]
+struct Case<'a> {
+    symptoms: Vec<PodSymptom<'a>>,
+    /// The symptoms that belong to the problem of a node, a claim or the scheduler.
+    excused: Vec<Symptom<'a>>,
+    findings: Vec<Finding>,
+    /// A node that is not ready, and has a pod of the workload.
+    unready_node: Option<&'a str>,
+    /// Whether another problem explains why the workload does not serve.
+    is_explained: bool,
+}
+
+/// The problem that keeps a pod from starting.
+#[derive(Clone)]
+enum Obstacle {
+    Node(String),
+    LostClaim,
+}
+
+/// Applies the rules of pods, workloads and nodes.
+pub(crate) fn find<'a>(suspects: &'a Suspects, view: &'a dyn ClusterView, look: &mut Look) {
+    let mut nodes = SuspectNodes::read(&suspects.nodes, view);
+    let mut cases = collect_pods(suspects, &mut nodes, look);
+    for finding in suspects.findings.values().flatten().cloned().chain(refusals(suspects, look)) {
+        cases.entry(finding.problem.id.object.clone()).or_default().findings.push(finding);
+    }
+    for (subject, mut case) in cases {
+        let namespace = view.get(Kind::Namespace, &subject.namespace);
+        if namespace.is_some_and(|namespace| namespace.meta().deletion_timestamp.is_some()) {
+            continue;
+        }
+        case.drop_old_runs(&subject, look);
+        case.excuse_waits(&subject, &mut nodes, look);
+        case.excuse_wake(&subject, &mut nodes, view);
+        choice::report(&subject, &case, &suspects.warnings, look);
+    }
+    hold_failed_runs(look);
+    nodes.report(look);
+}
+
+/// Sorts the symptoms of pods into cases, and reports the scheduler.
+fn collect_pods<'a>(
+    suspects: &'a Suspects,
+    nodes: &mut SuspectNodes<'a>,
+    look: &mut Look,
+) -> BTreeMap<ProblemObject, Case<'a>> {
+    let mut cases: BTreeMap<ProblemObject, Case> = BTreeMap::new();
+    let mut tops: BTreeMap<&ProblemObject, ProblemObject> = BTreeMap::new();
+    let (mut unseen, mut unseen_since_ms) = (Toll::default(), None::<i64>);
+    for (key, pod) in &suspects.pods {
+        let top = &*tops.entry(&pod.owner).or_insert_with(|| top_of(&pod.owner, look.view));
+        let ready_since_ms = if pod.node.is_empty() { Some(i64::MIN) } else { nodes.ready_since_ms(&pod.node) };
+        let earliest_ms =
+            ready_since_ms.map(|since_ms| if look.timers.is_ahead(since_ms) { i64::MIN } else { since_ms });
+        for symptom in pod.symptoms() {
+            let case = cases.entry(symptom.sidecar().unwrap_or(top).clone()).or_default();
+            match (symptom, earliest_ms) {
+                (Symptom::Waits(wait), _) if wait.kind == Some(ProblemKind::NoScheduler) => {
+                    unseen.add(top);
+                    unseen_since_ms = Some(unseen_since_ms.map_or(wait.since_ms, |ms| ms.min(wait.since_ms)));
+                    case.excuse(symptom);
+                }
+                (Symptom::Waits(wait), None) if wait.has_failed => {
+                    case.symptoms.push(PodSymptom { key, pod, symptom, earliest_ms: i64::MIN });
+                }
+                (Symptom::Waits(_), None) => {
+                    nodes.charge(&pod.node, top);
+                    case.unready_node = Some(&pod.node);
+                    case.excuse(symptom);
+                }
+                (Symptom::Fails(_), None) => case.excused.push(symptom),
+                (_, Some(earliest_ms)) => case.symptoms.push(PodSymptom { key, pod, symptom, earliest_ms }),
+            }
+        }
+    }
+    nodes::report_scheduler(&unseen, unseen_since_ms, look);
+    cases
+}
+
+/// The Deployment of a ReplicaSet, the CronJob of a Job, or else the object itself.
+fn top_of(owner: &ProblemObject, view: &dyn ClusterView) -> ProblemObject {
+    let may_have_parent = [Kind::ReplicaSet, Kind::Job].iter().any(|kind| kind.name() == owner.kind);
+    let stored = may_have_parent.then(|| owner.get(view)).flatten();
+    stored.and_then(|stored| owner.parent(stored.meta())).unwrap_or_else(|| owner.clone())
+}
+
+/// The findings of the workloads that lack pods, and whose controller was refused a moment ago.
+fn refusals(suspects: &Suspects, look: &mut Look) -> Vec<Finding> {
+    let mut findings = Vec::new();
+    for (uid, warning) in suspects.warnings.refusals() {
+        if !look.has_come_ms(warning.end_ms())
+            && warning.object.get(look.view).is_some_and(|stored| stored.meta().uid == uid && lacks_pods(&stored))
+        {
+            let since = Some(Time::from_unix_ms(warning.since_ms));
+            findings.push(Finding::of_refusal(top_of(&warning.object, look.view), &warning.message, since));
+        }
+    }
+    findings
+}
+
+fn lacks_pods(workload: &SharedObject) -> bool {
+    // A quota is a usual way to limit a large Job, which goes on all the same.
+    if let Some(job) = workload.content::<Job>() {
+        return job.status.active == 0 && !job.spec.suspend() && jobs::end(&job.status).is_none();
+    }
+    workload.content::<CronJob>().is_some_and(|cron| !cron.spec.suspend && cron.status.active.is_empty())
+        || PodCounts::of(workload).is_some_and(|counts| counts.present < counts.wanted)
+}
+
+/// Whether a CronJob is in use, and has had no success since this time.
+fn still_fails(cron_job: &ProblemObject, since_ms: i64, look: &Look) -> bool {
+    let Some(stored) = cron_job.get(look.view) else { return false };
+    let Some(CronJob { spec, status, .. }) = stored.content() else { return false };
+    let is_later = |success: Time| success.unix_ms() >= since_ms || look.timers.is_ahead(since_ms);
+    !spec.suspend && !status.last_successful_time.is_some_and(is_later)
+}
+
+/// If the failed Job is gone, nothing shows its failure while the next run is active.
+fn hold_failed_runs(look: &mut Look) {
+    let failed = look.before.iter().filter(|(id, _)| id.kind == ProblemKind::JobFailed);
+    let held: Vec<ProblemId> = failed
+        .filter(|(id, sighting)| still_fails(&id.object, sighting.since_ms, look))
+        .map(|(id, _)| id.clone())
+        .collect();
+    held.into_iter().for_each(|id| look.hide(id));
+}
+
+impl<'a> Case<'a> {
+    fn excuse(&mut self, symptom: Symptom<'a>) {
+        self.excused.push(symptom);
+        self.is_explained = true;
+    }
+
+    /// Of the failed runs of a CronJob, only the newest counts, and only until a later run succeeds.
+    fn drop_old_runs(&mut self, subject: &ProblemObject, look: &Look) {
+        if subject.kind == Kind::CronJob.name() {
+            let ended_ms = |finding: &Finding| finding.since.map_or(0, |time| time.unix_ms());
+            let failed = self.findings.extract_if(.., |finding| finding.problem.id.kind == ProblemKind::JobFailed);
+            let newest = failed.max_by_key(ended_ms).filter(|newest| still_fails(subject, ended_ms(newest), look));
+            self.findings.extend(newest);
+        }
+    }
+
+    /// Sets aside the pods that have waited long only because of a node or a lost claim.
+    fn excuse_waits(&mut self, subject: &ProblemObject, nodes: &mut SuspectNodes, look: &mut Look) {
+        let (mut read, mut obstacle) = (0, None);
+        for waiting in std::mem::take(&mut self.symptoms) {
+            let kinds = [ProblemKind::PodUnschedulable, ProblemKind::PodNotStarting];
+            if !kinds.iter().any(|kind| waiting.symptom.fits(*kind)) || !choice::is_due(waiting, false, look) {
+                self.symptoms.push(waiting);
+                continue;
+            }
+            if read < MAX_READ_PODS {
+                read += 1;
+                let stored = look.view.get(Kind::Pod, waiting.key);
+                obstacle = stored.and_then(|stored| self.obstacle(subject, stored.as_pod()?, nodes, look.view));
+            }
+            match &obstacle {
+                Some(obstacle) => {
+                    obstacle.charge(subject, nodes);
+                    self.excuse(waiting.symptom);
+                }
+                None => self.symptoms.push(waiting),
+            }
+        }
+    }
+
+    /// A stopped workload has no pod on the lost node that has its data.
+    fn excuse_wake(&mut self, subject: &ProblemObject, nodes: &mut SuspectNodes, view: &dyn ClusterView) {
+        let cannot_wake = self.findings.iter().any(|finding| finding.problem.id.kind == ProblemKind::CannotWake);
+        if cannot_wake
+            && !self.is_explained
+            && let Some(stand_in) = subject.get(view).and_then(|stored| users::first_pod_of(&stored, view))
+            && let Some(obstacle) = self.obstacle(subject, &stand_in, nodes, view)
+        {
+            obstacle.charge(subject, nodes);
+            self.is_explained = true;
+        }
+    }
+
+    fn obstacle(
+        &self,
+        subject: &ProblemObject,
+        pod: &Pod,
+        nodes: &SuspectNodes,
+        view: &dyn ClusterView,
+    ) -> Option<Obstacle> {
+        let needs_node = pod.node_name().is_none();
+        for name in claims::all_of_pod(pod) {
+            let stored = view.get(Kind::PersistentVolumeClaim, &format!("{}/{name}", pod.namespace()));
+            let Some(claim) = stored.as_ref().and_then(|stored| stored.as_claim()) else { continue };
+            if claim.is_lost() {
+                return Some(Obstacle::LostClaim);
+            }
+            if let Some(node) = claim.node().filter(|node| needs_node && nodes.is_closed(node)) {
+                return Some(Obstacle::Node(node.to_owned()));
+            }
+        }
+        // The pod replaces one of an unready node, and the other nodes have no room for it.
+        let replaced = self.unready_node.filter(|node| subject.kind != Kind::DaemonSet.name() && nodes.is_closed(node));
+        needs_node.then(|| nodes.only_choice(pod).or(replaced.map(str::to_owned)))?.map(Obstacle::Node)
+    }
+}
+
+impl Obstacle {
+    fn charge(&self, workload: &ProblemObject, nodes: &mut SuspectNodes) {
+        if let Obstacle::Node(node) = self {
+            nodes.charge(node, workload);
+        }
+    }
+}

@@ -1,0 +1,137 @@
+//! Certificates near their end. One that the cluster renews counts only after its renewal should have happened.
+
+use std::collections::BTreeMap;
+
+use minipod_proto::{
+    Kind, Resource,
+    v1::{Node, Time},
+};
+
+use super::{CertificateFacts, CertificateLife, CertificateRole, DAY_S, DatedFailure, report, report_unless};
+use crate::{Problem, ProblemId, ProblemKind, ProblemObject, Severity, look::Look, nodes::is_lost, problem::minictl};
+
+/// The notice for a certificate that a user renews. Tools such as cert-manager renew after two thirds of its life, so
+/// the notice is never longer than a quarter of the life.
+const USERS_NOTICE_S: i64 = 14 * DAY_S;
+/// A new CA needs a new cluster.
+const AUTHORITY_NOTICE_S: i64 = 90 * DAY_S;
+
+pub(super) fn find(look: &mut Look, nodes: &[&Node]) {
+    let facts = &look.facts.data;
+    // An Ingress can have several hosts. The worst and oldest state stands for all of them.
+    let mut found: BTreeMap<ProblemId, Vec<(Time, Problem)>> = BTreeMap::new();
+    for certificate in &facts.certificates {
+        if let Some((since, problem)) = judge(look, certificate) {
+            found.entry(problem.id.clone()).or_default().push((since, problem));
+        }
+    }
+    for states in found.into_values() {
+        let count = u32::try_from(states.len()).unwrap_or(u32::MAX);
+        if let Some((since, problem)) =
+            states.into_iter().min_by_key(|(since, problem)| (problem.severity, since.seconds))
+        {
+            report(look, Some(since), Problem { count, ..problem });
+        }
+    }
+    for server in &facts.servers {
+        if let Some(DatedFailure { since, reason }) = &server.renewal_failure {
+            let object = ProblemObject::of_cluster("APIServer", &server.address);
+            let command = "journalctl -u minipod-apiserver".to_owned();
+            look.report(Some(*since), Problem::new(ProblemKind::CertificateNotIssued, object, reason, command));
+        }
+    }
+    for node in nodes {
+        let Some(warnings) = &node.status().warnings else { continue };
+        let Some(end) = warnings.login_end else { continue };
+        let cause = format!("the agent has not renewed the node's login, which is valid until {end}");
+        let (object, command) =
+            (ProblemObject::of(Kind::Node, node.meta()), "journalctl -u minipod-nodeagent".to_owned());
+        // An agent with a wrong clock misjudges its login. An agent reports a login of 30 days when 7.5 days are left.
+        let is_part_of_other = warnings.clock.is_some() || is_lost(look.view, node.name());
+        let since = end.plus_seconds(-15 * DAY_S / 2);
+        report_unless(
+            look,
+            is_part_of_other,
+            Some(since),
+            Problem::new(ProblemKind::CertificateExpiring, object, &cause, command),
+        );
+    }
+}
+
+/// The certificate's problem, and its start.
+fn judge(look: &mut Look, certificate: &CertificateFacts) -> Option<(Time, Problem)> {
+    let CertificateFacts { role, life, failure } = certificate;
+    let (object, command) = object_and_command(look, role);
+    let subject = subject(role);
+    let Some(life) = life.filter(|life| !life.is_self_signed || failure.is_none()) else {
+        let DatedFailure { since, reason } = failure.as_ref()?;
+        let cause = format!("the cluster cannot get {subject}: {reason}");
+        return Some((*since, Problem::new(ProblemKind::CertificateNotIssued, object, &cause, command)));
+    };
+    let since = Time::from_unix(life.end_s.saturating_sub(notice_s(certificate, life)), 0);
+    if !look.has_come(since) {
+        return None;
+    }
+    let end = Time::from_unix(life.end_s, 0);
+    let (severity, verb) =
+        if look.has_come(end) { (Severity::Critical, "has expired") } else { (Severity::Warning, "expires") };
+    let advice = match (role, failure) {
+        (_, Some(failure)) => format!(", and its renewal fails: {}", failure.reason),
+        (CertificateRole::OfSite { .. }, None) => ", and the cluster has not renewed it".to_owned(),
+        (CertificateRole::Authority, None) => "; minipod cannot replace a CA, so move to a new cluster".to_owned(),
+        (CertificateRole::Member(_), None) => "; make new certificates for the members".to_owned(),
+        (CertificateRole::OfUser(_), None) => "; put a new one into that Secret".to_owned(),
+    };
+    let cause = format!("{subject} {verb} at {end}{advice}");
+    Some((since, Problem { severity, ..Problem::new(ProblemKind::CertificateExpiring, object, &cause, command) }))
+}
+
+/// The seconds before its end from which a certificate is a problem.
+fn notice_s(certificate: &CertificateFacts, life: CertificateLife) -> i64 {
+    let life_s = life.end_s.saturating_sub(life.start_s);
+    match certificate.role {
+        // The renewal begins with a third of the life left, so a short outage of the CA is no problem.
+        CertificateRole::OfSite { .. } if certificate.failure.is_some() => life_s / 4,
+        // A CA may advise a renewal as late as a tenth of the life before the end.
+        CertificateRole::OfSite { .. } => life_s / 12,
+        CertificateRole::Authority => AUTHORITY_NOTICE_S.min(life_s / 4),
+        CertificateRole::Member(_) | CertificateRole::OfUser(_) => USERS_NOTICE_S.min(life_s / 4),
+    }
+}
+
+fn subject(role: &CertificateRole) -> String {
+    match role {
+        CertificateRole::Authority => "the certificate of the cluster's CA".to_owned(),
+        CertificateRole::Member(file) => format!("the certificate for the store's members in {file}"),
+        CertificateRole::OfUser(secret) => format!("the gateway's certificate in the Secret {secret}"),
+        CertificateRole::OfSite { host, .. } if host.is_empty() => "the gateway's default certificate".to_owned(),
+        CertificateRole::OfSite { host, .. } => format!("the certificate for {host}"),
+    }
+}
+
+fn object_and_command(look: &Look, role: &CertificateRole) -> (ProblemObject, String) {
+    let named = |kind: Kind, key: &str| {
+        let (namespace, name) = key.split_once('/').unwrap_or_default();
+        ProblemObject { kind: kind.name().to_owned(), namespace: namespace.to_owned(), name: name.to_owned() }
+    };
+    let (object, verb) = match role {
+        CertificateRole::Authority => {
+            return (ProblemObject::of_cluster("Cluster", ""), super::backup_command(&["create"], ""));
+        }
+        CertificateRole::Member(_) => {
+            let own = look.facts.data.servers.first().map_or("", |server| &server.address);
+            return (ProblemObject::of_cluster("APIServer", own), minictl(&["store", "member", "list"], ""));
+        }
+        CertificateRole::OfUser(secret) => (named(Kind::Secret, secret), "describe"),
+        // The Secret is in kube-system, where a team cannot see it. A wildcard for several teams belongs to none.
+        CertificateRole::OfSite { secret, ingresses, .. } => {
+            let mut owners = ingresses.iter().map(|key| named(Kind::Ingress, key));
+            match owners.next().filter(|first| owners.all(|other| other.namespace == first.namespace)) {
+                Some(ingress) => (ingress, "why"),
+                None => (named(Kind::Secret, secret), "describe"),
+            }
+        }
+    };
+    let command = object.command(verb);
+    (object, command)
+}

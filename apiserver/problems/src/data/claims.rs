@@ -1,0 +1,182 @@
+//! Claims that have no data, or whose backups or standby copy protect less than their owner has asked for.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use minipod_proto::{
+    Kind, Resource,
+    claim_data::DataRecord,
+    claims::Directory,
+    data_kinds::{BackupDestination, BackupPlan, Phase},
+    v1::{PersistentVolumeClaim as Claim, Time},
+};
+
+use super::{backup_command, operations::ClaimChanges, plans::is_failing, report, report_unless};
+use crate::{Problem, ProblemKind, ProblemObject, look::Look, nodes::is_lost, problem::minictl};
+
+/// A claim gets its automatic promotion within this time, or the VolumeRestore that it was created for.
+const START_S: i64 = 600;
+
+/// The objects that protect or change claims.
+pub(super) struct Protection<'a> {
+    /// By namespace. Those of the cluster have the empty one.
+    plans: BTreeMap<&'a str, Vec<&'a BackupPlan>>,
+    /// The namespaces that have damaged backups.
+    damaged: BTreeSet<String>,
+    changes: ClaimChanges,
+}
+
+impl<'a> Protection<'a> {
+    pub fn new(all: &'a [BackupPlan], destinations: &[BackupDestination], changes: ClaimChanges) -> Protection<'a> {
+        let mut plans: BTreeMap<&str, Vec<&BackupPlan>> = BTreeMap::new();
+        for plan in all {
+            plans.entry(&plan.metadata.namespace).or_default().push(plan);
+        }
+        let damaged = destinations.iter().flat_map(|destination| destination.care().damage.into_keys()).collect();
+        Protection { plans, damaged, changes }
+    }
+
+    fn plans_of(&self, claim: &Claim) -> Vec<&'a BackupPlan> {
+        let near = [claim.namespace(), ""].into_iter().filter_map(|namespace| self.plans.get(namespace));
+        near.flatten().copied().filter(|plan| plan.covers(claim.meta())).collect()
+    }
+}
+
+pub(super) fn find(look: &mut Look, claims: &[&Claim], protection: &Protection) {
+    // A deleted claim stays while it has pods, and these wait if it is Lost.
+    for claim in claims.iter().filter(|claim| claim.is_lost() || claim.meta().deletion_timestamp.is_none()) {
+        let (data, plans) = (claim.data(), protection.plans_of(claim));
+        let change = protection.changes.get(&claim.key()).copied();
+        let is_changing = change == Some(None);
+        if claim.is_lost() {
+            find_loss(look, claim, &data, &plans, is_changing);
+        } else if data.awaits_restore {
+            find_missing_restore(look, claim, &data, &plans, change.is_some());
+        } else {
+            find_missing_backup(look, claim, &data, &plans, protection);
+            find_newer_data(look, claim, &data);
+        }
+        find_old_standby(look, claim, &data, change);
+    }
+}
+
+fn problem(kind: ProblemKind, claim: &Claim, cause: &str) -> Problem {
+    let object = ProblemObject::of(Kind::PersistentVolumeClaim, claim.meta());
+    let command = object.command("describe");
+    Problem::new(kind, object, cause, command)
+}
+
+/// The end of a cause and the command, for a claim without data that has backups.
+fn way_back(claim: &Claim, data: &DataRecord, plans: &[&BackupPlan]) -> Option<(String, String)> {
+    let used = data.backup.as_ref().map(|backup| &backup.destination);
+    let destination = used.or_else(|| Some(&plans.first()?.spec.destination))?;
+    let removal = minictl(&["delete", "pvc", claim.name()], claim.namespace());
+    Some((
+        format!("; its backups and their retention rest until you restore it, or give it up with {removal}"),
+        backup_command(&["restore", "latest", "--from", destination, "--claim", claim.name()], claim.namespace()),
+    ))
+}
+
+fn find_loss(look: &mut Look, claim: &Claim, data: &DataRecord, plans: &[&BackupPlan], is_changing: bool) {
+    let why = match claim.node() {
+        Some(node) => format!("node {node} is gone, or no longer has the claim's directory"),
+        None => "its PersistentVolume is gone".to_owned(),
+    };
+    let promotion = data.standby.as_ref().map(|copy| {
+        let command = minictl(&["volume", "promote", claim.name()], claim.namespace());
+        (format!("; node {} has a standby copy", copy.node), command)
+    });
+    let (remedy, command) = promotion.or_else(|| way_back(claim, data, plans)).unzip();
+    let mut problem =
+        problem(ProblemKind::ClaimLost, claim, &format!("the claim is Lost: {why}{}", remedy.unwrap_or_default()));
+    problem.command = command.unwrap_or(problem.command);
+    let automatic = data.standby.as_ref().filter(|_| data.fails_over() && data.no_failover.is_empty());
+    let promoted_ms = automatic.map(|copy| look.timers.end_ms(copy.time_ms(), look.patience.ms(START_S) / 1_000));
+    let is_taken_care_of = is_changing || promoted_ms.is_some_and(|time_ms| !look.has_come_ms(time_ms));
+    report_unless(look, is_taken_care_of && !look.has_begun(&problem.id), None, problem);
+}
+
+fn find_missing_restore(look: &mut Look, claim: &Claim, data: &DataRecord, plans: &[&BackupPlan], has_operation: bool) {
+    let (remedy, command) = way_back(claim, data, plans).unzip();
+    let cause = format!("the claim waits for its restore{}", remedy.unwrap_or_default());
+    let mut problem = problem(ProblemKind::RestoreIncomplete, claim, &cause);
+    problem.command = command.unwrap_or(problem.command);
+    let created = claim.meta().creation_timestamp.filter(|created| !look.timers.is_ahead(created.unix_ms()));
+    if created.is_none_or(|created| look.has_come_ms(created.unix_ms() + look.patience.ms(START_S))) {
+        report_unless(look, has_operation || plans.iter().any(|plan| plan.status.awaits_claims), created, problem);
+    }
+}
+
+fn find_newer_data(look: &mut Look, claim: &Claim, data: &DataRecord) {
+    let Some(spare) = data.spares.iter().find(|spare| data.is_newer(spare)) else { return };
+    let cause = format!(
+        "the claim has newer data on node {} in {}, which no pod gets since the restore of the store; copy the files \
+         that you need, and then discard that copy",
+        spare.node, spare.path
+    );
+    let command = minictl(&["volume", "discard", claim.name()], claim.namespace());
+    report(look, None, Problem { command, ..problem(ProblemKind::RestoreIncomplete, claim, &cause) });
+}
+
+fn find_missing_backup(look: &mut Look, claim: &Claim, data: &DataRecord, plans: &[&BackupPlan], all: &Protection) {
+    let created = claim.meta().creation_timestamp.filter(|_| data.backup.is_none() && has_data(claim));
+    let has_passed = |plan: &&&BackupPlan| {
+        let times = created.zip(plan.status.last_backup_at).filter(|_| !plan.spec.schedule.is_empty());
+        times.is_some_and(|(created, last)| created.seconds < last.seconds && !look.timers.is_ahead(last.unix_ms()))
+    };
+    let cause = match plans.iter().find(has_passed) {
+        // Without a plan, no later backup would end the problem.
+        _ if plans.is_empty() => return,
+        _ if !data.backup_problem.is_empty() => format!("the claim's backup has a problem: {}", data.backup_problem),
+        Some(plan) => {
+            format!(
+                "the claim has no backup, although {} {} has run since its creation",
+                plan.kind(),
+                plan.metadata.name
+            )
+        }
+        None => return,
+    };
+    let problem = problem(ProblemKind::ClaimNotBackedUp, claim, &cause);
+    // An attempt writes the claim's record before the plan's status.
+    let is_open = |plan: &&BackupPlan| plan.status.phase == Phase::Copying && !look.has_begun(&problem.id);
+    let is_part_of_other = plans.iter().any(|plan| is_failing(plan) || is_open(plan))
+        || all.damaged.contains(claim.namespace())
+        || claim.node().is_some_and(|node| is_lost(look.view, node));
+    let last = plans.iter().filter_map(|plan| plan.status.last_backup_at).max_by_key(|time| time.seconds);
+    report_unless(look, is_part_of_other, last, problem);
+}
+
+fn has_data(claim: &Claim) -> bool {
+    claim.node().is_some() && claim.directory() != Directory::NotMade
+}
+
+/// `change` is the claim's entry in [`ClaimChanges`].
+fn find_old_standby(look: &mut Look, claim: &Claim, data: &DataRecord, change: Option<Option<Time>>) {
+    let Some(policy) = data.standby_policy() else { return };
+    let (state, since) = match &data.standby {
+        Some(copy) => {
+            let (time, old_ms) =
+                (Time::from_unix_ms(copy.time_ms()), copy.time_ms().saturating_add(policy.old_after_ms()));
+            if look.timers.is_ahead(copy.time_ms()) {
+                (format!("has the time {time}, in the future"), None)
+            } else if look.has_come_ms(old_ms) {
+                (format!("is old, from {time}"), Some(Time::from_unix_ms(old_ms)))
+            } else {
+                return;
+            }
+        }
+        // No status says when the first copy has begun. A move leaves the claim without a copy at first.
+        None if data.standby_problem.is_empty() && !has_data(claim) => return,
+        None if data.standby_problem.is_empty() => ("is missing".to_owned(), None),
+        None => ("is missing".to_owned(), change.flatten().or(claim.meta().creation_timestamp)),
+    };
+    let why =
+        if data.standby_problem.is_empty() { "the next copy is slow, or has not begun" } else { &data.standby_problem };
+    let nodes = claim.node().into_iter().chain(data.standby.as_ref().map(|copy| copy.node.as_str()));
+    let is_part_of_other = claim.is_lost()
+        || data.awaits_restore
+        || change == Some(None)
+        || nodes.into_iter().any(|node| is_lost(look.view, node));
+    let problem = problem(ProblemKind::ClaimCopyOld, claim, &format!("the standby copy {state}: {why}"));
+    report_unless(look, is_part_of_other, since, problem);
+}

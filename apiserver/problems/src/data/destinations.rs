@@ -1,0 +1,61 @@
+//! The results of a destination's daily care, which checks its backups and frees space.
+
+use std::{cell::LazyCell, collections::BTreeSet};
+
+use minipod_proto::{
+    Kind,
+    data_kinds::{BackupDestination, BackupPlan, find_destination},
+    v1::PersistentVolumeClaim,
+};
+
+use super::{DAY_S, backup_command, plans::is_failing, report, report_overdue, report_unless};
+use crate::{Problem, ProblemKind, ProblemObject, look::Look, nodes::is_lost, problem::minictl};
+
+/// The care of a large destination may take a day.
+const OVERDUE_S: i64 = 3 * DAY_S;
+
+pub(super) fn find(
+    look: &mut Look,
+    all: &[BackupDestination],
+    plans: &[BackupPlan],
+    claims: &[&PersistentVolumeClaim],
+) {
+    let failing = plans.iter().filter(|plan| is_failing(plan) && !plan.spec.schedule.is_empty() && !plan.spec.suspend);
+    let failing =
+        failing.filter_map(|plan| find_destination(all, &plan.spec.destination, |found| &found.metadata.name));
+    let failing = BTreeSet::from_iter(failing.map(|destination| &destination.metadata.name));
+    let used =
+        LazyCell::new(|| BTreeSet::from_iter(claims.iter().filter_map(|claim| Some(claim.data().backup?.destination))));
+    for destination in all {
+        let (name, care) = (&destination.metadata.name, destination.care());
+        for (namespace, damage) in &care.damage {
+            let object = ProblemObject { kind: "Backups".to_owned(), namespace: namespace.clone(), name: name.clone() };
+            let command = backup_command(&["list", "--from", name], namespace);
+            report(look, None, Problem::new(ProblemKind::BackupDamaged, object, damage, command));
+        }
+        let problem = |cause: &str| {
+            let object = ProblemObject::of(Kind::BackupDestination, &destination.metadata);
+            let cause = format!("the daily check and prune {cause}");
+            Problem::new(ProblemKind::BackupCareFailed, object, &cause, minictl(&["backup", "destinations"], ""))
+        };
+        let is_part_of_other = failing.contains(name)
+            || destination.spec.directory.as_ref().is_some_and(|directory| is_lost(look.view, &directory.node));
+        // A destination without backups gets no care.
+        let last = care.cared_at.or_else(|| destination.metadata.creation_timestamp.filter(|_| used.contains(name)));
+        match last {
+            _ if !care.problem.is_empty() => {
+                report_unless(look, is_part_of_other, care.cared_at, problem(&format!("has failed: {}", care.problem)));
+            }
+            // Such a care is due at once. So the time stays only if the care does not run.
+            Some(last) if look.timers.is_ahead(last.unix_ms()) => {
+                let has_had_time = look.has_come_ms(look.timers.end_ms(last.unix_ms(), DAY_S));
+                let problem = problem(&format!("counts from {last}, in the future; compare the clocks"));
+                report_unless(look, is_part_of_other || !has_had_time, None, problem);
+            }
+            Some(last) => {
+                report_overdue(look, is_part_of_other, last, OVERDUE_S, problem(&format!("has not run since {last}")));
+            }
+            None => {}
+        }
+    }
+}

@@ -1,0 +1,130 @@
+//! The facts that no object has. An API server gathers them. They do not change while all is well.
+
+use minipod_proto::v1::Time;
+
+/// The store is nearly full from this part of its quota. The API servers refuse new objects from 95 %.
+const NEARLY_FULL_PERCENT: u64 = 80;
+/// The store has room again below this part.
+const ROOM_PERCENT: u64 = 70;
+
+/// The facts about the store, the API servers and the certificates.
+#[derive(Debug, Clone, Default, PartialEq)]
+pub struct DataFacts {
+    /// The store, as this API server sees it.
+    pub store: StoreFacts,
+    /// This API server, and then the others that run.
+    pub servers: Vec<ApiServerFacts>,
+    /// The certificates that the cluster uses or needs.
+    pub certificates: Vec<CertificateFacts>,
+}
+
+/// A failure that lasts.
+#[derive(Debug, Clone, Default, PartialEq)]
+pub struct DatedFailure {
+    /// The time of the first failure in a row.
+    pub since: Time,
+    /// The reason of the last one.
+    pub reason: String,
+}
+
+impl DatedFailure {
+    /// The state after an attempt. `reason` is `None` if the attempt has succeeded.
+    #[must_use]
+    pub fn after(before: Option<&DatedFailure>, reason: Option<String>, now: Time) -> Option<DatedFailure> {
+        Some(DatedFailure { since: before.map_or(now, |before| before.since), reason: reason? })
+    }
+}
+
+/// The state of the store.
+#[derive(Debug, Clone, Default, PartialEq)]
+pub struct StoreFacts {
+    /// Why this API server does not get the store's changes.
+    pub unreachable: Option<DatedFailure>,
+    /// All members. It may be empty if none of them is away.
+    pub members: Vec<StoreMemberFacts>,
+    /// Why the store counts as full or nearly full.
+    pub fullness: Option<DatedFailure>,
+    /// Whether the API servers refuse new objects for lack of space.
+    pub refuses_objects: bool,
+}
+
+impl StoreFacts {
+    /// Takes a measurement of the fullest member. `refusal` is the answer that a new object gets for lack of space.
+    pub fn note_space(&mut self, used_percent: u64, refusal: Option<String>, now: Time) {
+        let limit = if self.fullness.is_some() { ROOM_PERCENT } else { NEARLY_FULL_PERCENT };
+        let warning = (used_percent >= limit).then(|| {
+            format!(
+                "the store uses {used_percent} % of its quota, and the API servers refuse new objects from 95 %: delete \
+                 objects, or raise the quota"
+            )
+        });
+        self.refuses_objects = refusal.is_some();
+        self.fullness = DatedFailure::after(self.fullness.as_ref(), refusal.or(warning), now);
+    }
+}
+
+/// A member of the store.
+#[derive(Debug, Clone, Default, PartialEq)]
+pub struct StoreMemberFacts {
+    /// Its name, or else its id or address.
+    pub name: String,
+    /// False for a member that is still joining.
+    pub is_voter: bool,
+    /// Why it takes no part in the store's work.
+    pub absence: Option<DatedFailure>,
+}
+
+/// An API server that runs.
+#[derive(Debug, Clone, Default, PartialEq)]
+pub struct ApiServerFacts {
+    /// Its address, `HOST:PORT`.
+    pub address: String,
+    /// The seconds by which its clock is ahead of this server's clock, and since when. `None` if they agree.
+    pub clock: Option<(i64, Time)>,
+    /// Why it cannot save its scheduled snapshots.
+    pub snapshot_failure: Option<DatedFailure>,
+    /// Why it cannot renew its certificate or the logins that it writes.
+    pub renewal_failure: Option<DatedFailure>,
+}
+
+/// A certificate.
+#[derive(Debug, Clone, PartialEq)]
+pub struct CertificateFacts {
+    /// Its purpose.
+    pub role: CertificateRole,
+    /// `None` if a site has no certificate.
+    pub life: Option<CertificateLife>,
+    /// Why the cluster gets no new certificate for a site.
+    pub failure: Option<DatedFailure>,
+}
+
+/// The time in which a certificate is valid, in seconds since 1970.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct CertificateLife {
+    /// The first second.
+    pub start_s: i64,
+    /// The last second.
+    pub end_s: i64,
+    /// Whether no CA has signed the certificate.
+    pub is_self_signed: bool,
+}
+
+/// The purpose of a certificate.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum CertificateRole {
+    /// The cluster's CA.
+    Authority,
+    /// This server's certificate in a fixed list of members, in this file.
+    Member(String),
+    /// The gateway serves it from the user's Secret with this `NAMESPACE/NAME`.
+    OfUser(String),
+    /// The cluster makes or orders it for a site.
+    OfSite {
+        /// The `NAMESPACE/NAME` of its Secret.
+        secret: String,
+        /// Empty for the default certificate.
+        host: String,
+        /// The `NAMESPACE/NAME` of each Ingress that needs it.
+        ingresses: Vec<String>,
+    },
+}

@@ -1,0 +1,34 @@
+//! Loaded images that have no copy, or too few.
+
+use minipod_cluster_images::{AVAILABLE, ClusterImage, REDUNDANT, WANTED_COPIES, can_keep};
+use minipod_proto::{Kind, v1::Node};
+
+use super::report_unless;
+use crate::{Problem, ProblemKind, ProblemObject, look::Look, nodes::is_lost, problem::minictl};
+
+pub(super) fn find(look: &mut Look, nodes: &[&Node]) {
+    let view = look.view;
+    for image in view.list(Kind::ClusterImage, "").iter().filter_map(|object| ClusterImage::read(object)) {
+        let (name, object) = (&image.spec.image, ProblemObject::of(Kind::ClusterImage, &image.metadata));
+        let command = minictl(&["image", "list"], "");
+        if let Some(lack) = image.lacks(AVAILABLE) {
+            // The removal of the name would also end a current version that is whole.
+            let lost = image.status.versions.iter().find(|version| version.nodes.is_empty());
+            let removal = lost.map(|version| format!(", or give it up with minictl image rm {}", version.id));
+            let cause = format!("image {name} is not available: {}{}", lack.message, removal.unwrap_or_default());
+            let comes_back = lost.is_none()
+                && image.status.versions.iter().flat_map(|version| &version.nodes).any(|keeper| is_lost(view, keeper));
+            let problem = Problem::new(ProblemKind::ImageLost, object, &cause, command);
+            report_unless(look, comes_back, lack.last_transition_time, problem);
+        } else if let Some(lack) = image.lacks(REDUNDANT) {
+            // One copy is all that a cluster of one node can have, and a cordoned node gets no copy.
+            let able = || nodes.iter().filter(|node| can_keep(node));
+            if able().nth(WANTED_COPIES - 1).is_some() {
+                let mut usable = able().filter(|node| node.is_ready() && !node.spec().unschedulable);
+                let cause = format!("image {name} has too few copies: {}", lack.message);
+                let problem = Problem::new(ProblemKind::ImageLacksCopies, object, &cause, command);
+                report_unless(look, usable.nth(WANTED_COPIES - 1).is_none(), lack.last_transition_time, problem);
+            }
+        }
+    }
+}

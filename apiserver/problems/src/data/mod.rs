@@ -1,0 +1,101 @@
+//! The rules for claims, backups, certificates, images, clocks and the store.
+//!
+//! | file | its problems |
+//! |---|---|
+//! | `store.rs` | the store's members, its space and its snapshots |
+//! | `clocks.rs` | the clocks of nodes and API servers |
+//! | `certificates.rs` | the certificates of sites, the CA, and the logins of nodes and API servers |
+//! | `space.rs` | nearly full claims and disks |
+//! | `plans.rs`, `destinations.rs` | backups, and the daily care of the stored ones |
+//! | `claims.rs` | lost claims, standby copies, and claims without a backup |
+//! | `operations.rs` | moves, promotions and restores |
+//! | `images.rs` | the copies of loaded images |
+
+mod certificates;
+mod claims;
+mod clocks;
+mod destinations;
+mod facts;
+mod images;
+mod operations;
+mod plans;
+mod space;
+mod store;
+#[cfg(test)]
+mod tests;
+
+use minipod_proto::{
+    Kind,
+    data_kinds::{BackupDestination, BackupPlan, PLAN_KINDS, scope_option},
+    v1::Time,
+};
+
+pub use self::{
+    clocks::OFF_SECONDS,
+    facts::{
+        ApiServerFacts, CertificateFacts, CertificateLife, CertificateRole, DataFacts, DatedFailure, StoreFacts,
+        StoreMemberFacts,
+    },
+};
+use crate::{Problem, look::Look, problem::minictl};
+
+const DAY_S: i64 = 86_400;
+
+/// Whether these rules read objects of this kind.
+pub(crate) fn follows(kind: Kind) -> bool {
+    use Kind::{BackupDestination, ClusterImage, Node, PersistentVolumeClaim, VolumeMove, VolumeRestore};
+    PLAN_KINDS.contains(&kind)
+        || matches!(kind, BackupDestination | ClusterImage | Node | PersistentVolumeClaim | VolumeMove | VolumeRestore)
+}
+
+/// Applies these rules.
+pub(crate) fn find(look: &mut Look) {
+    let view = look.view;
+    let (nodes, claims) = (view.list(Kind::Node, ""), view.list(Kind::PersistentVolumeClaim, ""));
+    let nodes = Vec::from_iter(nodes.iter().filter_map(|object| object.as_node()));
+    let claims = Vec::from_iter(claims.iter().filter_map(|object| object.as_claim()));
+    let plans = PLAN_KINDS.into_iter().flat_map(|kind| view.list(kind, ""));
+    let plans = Vec::from_iter(plans.filter_map(|object| BackupPlan::read(&object)));
+    let destinations = view.list(Kind::BackupDestination, "");
+    let destinations = Vec::from_iter(destinations.iter().filter_map(|object| BackupDestination::read(object)));
+
+    store::find(look);
+    clocks::find(look, &nodes);
+    certificates::find(look, &nodes);
+    space::find(look, &nodes);
+    images::find(look, &nodes);
+    plans::find(look, &plans, &destinations);
+    destinations::find(look, &destinations, &plans, &claims);
+    let changes = operations::find(look);
+    claims::find(look, &claims, &claims::Protection::new(&plans, &destinations, changes));
+}
+
+/// Reports a state, or hides it if it is only a part of another problem.
+fn report_unless(look: &mut Look, is_part_of_other: bool, since: Option<Time>, problem: Problem) {
+    // While the store takes no writes, all work stands still and all statuses grow old.
+    if is_part_of_other || (store::stops_work(&look.facts.data.store) && !look.has_begun(&problem.id)) {
+        look.hide(problem.id);
+    } else {
+        look.report(since, problem);
+    }
+}
+
+/// Reports a state that stands in objects.
+fn report(look: &mut Look, since: Option<Time>, problem: Problem) {
+    report_unless(look, false, since, problem);
+}
+
+/// Reports work that should have ended `limit_s` after `start`. After a start of the API server or a jump of its clock,
+/// the work gets that time again.
+fn report_overdue(look: &mut Look, is_part_of_other: bool, start: Time, limit_s: i64, problem: Problem) {
+    if look.has_come(start.plus_seconds(limit_s)) {
+        let has_had_time =
+            look.has_begun(&problem.id) || look.has_come_ms(look.timers.end_ms(start.unix_ms(), limit_s));
+        report_unless(look, is_part_of_other || !has_had_time, Some(start.plus_seconds(limit_s)), problem);
+    }
+}
+
+/// A command line of `minictl backup` for the backups of a namespace, or of the cluster for the empty one.
+fn backup_command(words: &[&str], namespace: &str) -> String {
+    format!("{} {}", minictl(&[&["backup"], words].concat(), ""), scope_option(namespace))
+}

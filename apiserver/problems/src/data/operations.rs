@@ -1,0 +1,83 @@
+//! Moves, promotions and restores that have failed or do not go on.
+
+use std::collections::BTreeMap;
+
+use minipod_proto::{
+    Kind,
+    data_kinds::{CAUSE, Phase, Progress, VolumeMove, VolumeRestore},
+    v1::{ObjectMeta, Time},
+};
+
+use super::{report, report_unless};
+use crate::{Problem, ProblemKind, ProblemObject, look::Look, nodes::is_lost};
+
+/// For the `NAMESPACE/NAME` of each claim that operations have changed lately: the end of the last one, or `None` while
+/// one of them runs.
+pub(super) type ClaimChanges = BTreeMap<String, Option<Time>>;
+
+/// A VolumeMove or a VolumeRestore.
+struct Operation {
+    kind: Kind,
+    noun: &'static str,
+    failed: ProblemKind,
+    stuck: ProblemKind,
+    metadata: ObjectMeta,
+    status: Progress,
+}
+
+pub(super) fn find(look: &mut Look) -> ClaimChanges {
+    let (moves, restores) = (look.view.list(Kind::VolumeMove, ""), look.view.list(Kind::VolumeRestore, ""));
+    let moves = moves.iter().filter_map(|object| VolumeMove::read(object)).map(of_move);
+    let restores = restores.iter().filter_map(|object| VolumeRestore::read(object)).map(of_restore);
+    let mut changes = ClaimChanges::new();
+    for operation in moves.chain(restores) {
+        judge(look, &operation);
+        let Operation { metadata, status, .. } = operation;
+        let end = status.phase.is_finished().then(|| status.finished_at.unwrap_or_default());
+        for claim in status.claims {
+            let last = changes.entry(format!("{}/{claim}", metadata.namespace)).or_insert(end);
+            *last = last.zip(end).map(|(last, end)| if last.seconds < end.seconds { end } else { last });
+        }
+    }
+    changes
+}
+
+fn of_move(VolumeMove { metadata, spec, mut status }: VolumeMove) -> Operation {
+    let (noun, stuck) =
+        if spec.promote { ("promotion", ProblemKind::PromotionStuck) } else { ("move", ProblemKind::MoveStuck) };
+    status.claims.insert(0, spec.claim);
+    Operation { kind: Kind::VolumeMove, noun, failed: ProblemKind::MoveFailed, stuck, metadata, status }
+}
+
+fn of_restore(VolumeRestore { metadata, spec, mut status }: VolumeRestore) -> Operation {
+    status.claims.splice(..0, spec.claims.into_iter().map(|claim| claim.name));
+    let (failed, stuck) = (ProblemKind::RestoreFailed, ProblemKind::RestoreStuck);
+    Operation { kind: Kind::VolumeRestore, noun: "restore", failed, stuck, metadata, status }
+}
+
+fn judge(look: &mut Look, operation: &Operation) {
+    let Operation { kind, noun, failed, stuck, metadata, status } = operation;
+    let object = ProblemObject::of(*kind, metadata);
+    let problem = |kind: ProblemKind, state: &str| {
+        let claim = status.claims.first().map(|claim| format!(" of claim {claim}")).unwrap_or_default();
+        let why = if status.message.is_empty() { "no API server has begun it" } else { &status.message };
+        Problem::new(kind, object.clone(), &format!("the {noun}{claim} {state}: {why}"), object.command("describe"))
+    };
+    // A promotion is the remedy for a lost node, so it must work without that node.
+    let has_lost_node = *stuck != ProblemKind::PromotionStuck
+        && [&status.from_node, &status.to_node].into_iter().any(|node| !node.is_empty() && is_lost(look.view, node));
+    let next_try = problem(*failed, "has failed, and the API server tries again");
+    match status.phase {
+        Phase::Succeeded => {}
+        Phase::Failed => report(look, status.finished_at, problem(*failed, "has failed")),
+        // The API server replaces its own failed move by a new one of the same name.
+        _ if metadata.labels.contains_key(CAUSE) && look.has_begun(&next_try.id) => report(look, None, next_try),
+        // A copy of much data may take any time, and pods that do not start have a problem of their own.
+        Phase::Copying | Phase::Starting => {}
+        Phase::Waiting | Phase::Switching => {
+            // No status says when a copy has ended.
+            let since = metadata.creation_timestamp.filter(|_| status.done_bytes == 0);
+            report_unless(look, has_lost_node, since, problem(*stuck, "still waits"));
+        }
+    }
+}

@@ -1,0 +1,93 @@
+//! The problems of the store.
+
+use super::{DatedFailure, StoreFacts, StoreMemberFacts, report};
+use crate::{
+    Problem, ProblemKind, ProblemObject, Severity,
+    look::Look,
+    problem::{counted, minictl},
+};
+
+pub(super) fn find(look: &mut Look) {
+    let facts = &look.facts.data;
+    let store = &facts.store;
+    let absence = absence(store);
+    if is_down(store) {
+        let own = facts.servers.first().map_or("", |server| &server.address);
+        let unreachable = store.unreachable.as_ref().map(|failure| DatedFailure {
+            since: failure.since,
+            reason: format!("the API server at {own} cannot use the store: {}", failure.reason),
+        });
+        let of_members = absence.clone().filter(|_| spare_voters(store) < 0);
+        let last_loss = store.members.iter().filter_map(|member| Some(member.absence.as_ref()?.since));
+        let since =
+            store.unreachable.as_ref().map(|failure| failure.since).or(last_loss.max_by_key(|time| time.seconds));
+        look.report(since, problem(ProblemKind::StoreDown, &of_members.or(unreachable).unwrap_or_default().reason));
+    }
+    if let Some(DatedFailure { since, reason }) = absence {
+        let mut problem = problem(ProblemKind::StoreMemberDown, &reason);
+        problem.count = u32::try_from(absent(store).count()).unwrap_or(u32::MAX);
+        if is_down(store) { look.hide(problem.id) } else { look.report(Some(since), problem) }
+    }
+    if let Some(DatedFailure { since, reason }) = &store.fullness {
+        let severity = if store.refuses_objects { Severity::Critical } else { Severity::Warning };
+        look.report(Some(*since), Problem { severity, ..problem(ProblemKind::StoreNearlyFull, reason) });
+    }
+    for server in &facts.servers {
+        if let Some(DatedFailure { since, reason }) = &server.snapshot_failure {
+            let object = ProblemObject::of_cluster("APIServer", &server.address);
+            let command = "journalctl -u minipod-apiserver".to_owned();
+            report(look, Some(*since), Problem::new(ProblemKind::SnapshotFailed, object, reason, command));
+        }
+    }
+}
+
+/// Whether the state of the store keeps the cluster's own work from going on.
+pub(super) fn stops_work(store: &StoreFacts) -> bool {
+    is_down(store) || store.refuses_objects
+}
+
+fn is_down(store: &StoreFacts) -> bool {
+    store.unreachable.is_some() || (absent(store).next().is_some() && spare_voters(store) < 0)
+}
+
+fn problem(kind: ProblemKind, cause: &str) -> Problem {
+    Problem::new(kind, ProblemObject::of_cluster("Store", ""), cause, minictl(&["store", "status"], ""))
+}
+
+fn absent(store: &StoreFacts) -> impl Iterator<Item = (&StoreMemberFacts, &DatedFailure)> {
+    store.members.iter().filter_map(|member| Some((member, member.absence.as_ref()?)))
+}
+
+/// The voters that work, and all voters.
+fn voters(store: &StoreFacts) -> (usize, usize) {
+    let voters = || store.members.iter().filter(|member| member.is_voter);
+    (voters().filter(|member| member.absence.is_none()).count(), voters().count())
+}
+
+/// The number of further voters that may fail. It is negative without a majority.
+fn spare_voters(store: &StoreFacts) -> isize {
+    let (working, all) = voters(store);
+    working.cast_signed() - (all / 2 + 1).cast_signed()
+}
+
+/// A sentence on the members that are away, and the time since which the first one is.
+fn absence(store: &StoreFacts) -> Option<DatedFailure> {
+    let (_, first) = absent(store).min_by_key(|(_, absence)| absence.since.seconds)?;
+    let names = Vec::from_iter(absent(store).map(|(member, _)| member.name.as_str()));
+    let subject = match &names[..] {
+        [name] => format!("member {name} of the store is away"),
+        _ => format!("members {} of the store are away", names.join(", ")),
+    };
+    let (working, all) = voters(store);
+    let effect = match spare_voters(store) {
+        _ if working == all => "a member without a vote does not count for the majority".to_owned(),
+        ..0 => format!(
+            "the cluster takes no changes, because it needs {} of its {} and has {working}",
+            all / 2 + 1,
+            counted(all, "member")
+        ),
+        0 => format!("{working} of {all} members are left, and the cluster stops if one more fails"),
+        spare => format!("{working} of {all} members are left, and the cluster can lose {spare} more"),
+    };
+    Some(DatedFailure { since: first.since, reason: format!("{subject}; {effect}: {}", first.reason) })
+}

@@ -1,0 +1,193 @@
+use minipod_cluster_images::{AVAILABLE, ClusterImage, ImageVersion, REDUNDANT};
+use minipod_proto::v1::{ClockOffset, Condition};
+
+use super::*;
+use crate::data::{
+    ApiServerFacts, CertificateFacts, CertificateLife, CertificateRole, DatedFailure, StoreFacts, StoreMemberFacts,
+};
+
+const DAY_S: i64 = 86_400;
+
+fn failure(age_s: i64) -> Option<DatedFailure> {
+    Some(DatedFailure { since: ago(age_s), reason: "REASON".into() })
+}
+
+fn server(address: &str) -> ApiServerFacts {
+    ApiServerFacts { address: address.to_owned(), ..ApiServerFacts::default() }
+}
+
+#[test]
+fn the_store_says_how_many_members_it_can_spare() {
+    // `+` is a voter that works, `-` one that is away, and `l` a learner that is away.
+    for (signs, age_s, is_reachable, want) in [
+        ("+", 900, true, ""),
+        ("++", 900, true, ""),
+        ("++-", 179, true, ""),
+        ("++-", -9_000, true, ""),
+        (
+            "++-",
+            180,
+            true,
+            "StoreMemberDown*member 2 of*2 of 3 members are left, and the cluster stops if one more fails",
+        ),
+        ("++++-", 900, true, "4 of 5 members are left, and the cluster can lose 1 more: REASON"),
+        ("+++--", 900, true, "members 3, 4 of*3 of 5*stops if one more fails"),
+        ("+l", 900, true, "StoreMemberDown*without a vote"),
+        ("+-", 900, false, "critical StoreDown*needs 2 of its 2 members and has 1"),
+        ("+--", 900, true, "StoreDown*needs 2 of its 3 members and has 1"),
+        ("++-", 900, false, "StoreDown*the API server at own cannot use the store: REASON"),
+        ("", 60, false, "StoreDown"),
+        ("", 59, false, ""),
+    ] {
+        let members = signs.chars().enumerate().map(|(index, sign)| StoreMemberFacts {
+            name: index.to_string(),
+            is_voter: sign != 'l',
+            absence: failure(age_s).filter(|_| sign != '+'),
+        });
+        let unreachable = failure(age_s).filter(|_| !is_reachable);
+        let store = StoreFacts { members: members.collect(), unreachable, ..StoreFacts::default() };
+        let mut scene = Scene::with_facts(DataFacts { store, servers: vec![server("own")], ..DataFacts::default() });
+        scene.lists(want).facts.store = StoreFacts::default();
+        scene.lists("");
+    }
+}
+
+#[test]
+fn a_store_that_stops_all_work_is_the_only_problem() {
+    let mut scene = Scene::new([object(Kind::VolumeMove, "shop", "spec: {}")]);
+    scene.facts.servers = vec![ApiServerFacts { snapshot_failure: failure(900), ..server("own") }];
+    scene.facts.store.unreachable = failure(900);
+    scene.lists("StoreDown").facts.store.unreachable = None;
+    assert_eq!(scene.report().problems.len(), 2);
+}
+
+#[test]
+fn a_store_is_named_before_it_is_full() {
+    let mut scene = Scene::new([]);
+    for (used_percent, refusal, pause_s, want) in [
+        (79, None, 900, ""),
+        (80, None, 59, ""),
+        (80, None, 1, "warning StoreNearlyFull*uses 80 % of its quota"),
+        (96, Some("the store is full"), 0, "critical StoreNearlyFull*the store is full"),
+        (70, None, 900, "warning"),
+        (69, None, 0, ""),
+    ] {
+        scene.facts.store.note_space(used_percent, refusal.map(str::to_owned), Time::from_unix_ms(scene.timers.now_ms));
+        scene.pass(pause_s).lists(want);
+    }
+}
+
+#[test]
+fn the_lasting_failures_of_any_api_server_are_named() {
+    for (snapshot_failure, renewal_failure, want) in [
+        (failure(299), failure(899), ""),
+        (failure(300), None, "SnapshotFailed/APIServer//other: REASON"),
+        (None, failure(900), "CertificateNotIssued/APIServer//other: REASON"),
+    ] {
+        let servers = vec![server("own"), ApiServerFacts { snapshot_failure, renewal_failure, ..server("other") }];
+        Scene::with_facts(DataFacts { servers, ..DataFacts::default() }).lists(want);
+    }
+}
+
+#[test]
+fn all_clocks_that_differ_are_one_problem() {
+    let off = |name: &str, ahead_seconds: i64, age_s: i64| {
+        let clock = Some(ClockOffset { ahead_seconds, server: "https://own".into(), since: Some(ago(age_s)) });
+        // An agent whose clock is ahead also takes its login for old.
+        node(name, NodeWarnings { clock, login_end: Some(ago(0)), ..NodeWarnings::default() })
+    };
+    for (nodes, want) in [
+        (vec![off("a", 600, 299)], ""),
+        (vec![off("a", 600, -9_000)], ""),
+        (vec![off("a", 600, 300)], "ClockOff*the clock of node a is 10m ahead of that of the API server at own"),
+        (vec![off("a", -600, 900), off("b", -600, 1)], "node a is 10m behind*node b"),
+        (vec![off("lost", 600, 900)], ""),
+    ] {
+        let mut scene = Scene::new(nodes);
+        scene.lists(want).put(node("a", NodeWarnings::default())).put(node("b", NodeWarnings::default())).lists("");
+    }
+    let mut scene = Scene::new([off("a", 600, 900)]);
+    scene.facts.servers = vec![server("own"), ApiServerFacts { clock: Some((600, ago(900))), ..server("other") }];
+    scene.lists("the clock of the API server at other is 10m ahead*node a");
+}
+
+#[test]
+fn a_certificate_counts_when_its_renewal_should_have_happened() {
+    let site = |ingresses: &str| CertificateRole::OfSite {
+        secret: "kube-system/tls".into(),
+        host: "shop.example".into(),
+        ingresses: ingresses.split_whitespace().map(str::to_owned).collect(),
+    };
+    let own = || CertificateRole::OfUser("shop/tls".into());
+    // The life and the rest of it are in days.
+    for (role, life, is_self_signed, failure, want) in [
+        (own(), Some((365, 15)), false, None, ""),
+        (own(), Some((365, 13)), true, None, "warning CertificateExpiring/Secret/shop/tls*expires at 2026-01-23"),
+        (own(), Some((6, 2)), false, None, ""),
+        (own(), Some((90, -1)), false, None, "critical*has expired at 2026-01-09"),
+        (own(), Some((90, 400)), false, None, ""),
+        (site("shop/web"), Some((90, 8)), false, None, ""),
+        (site("shop/web"), Some((90, 7)), false, None, "Ingress/shop/web*has not renewed it*why ingress/web -n shop"),
+        (site("shop/web"), Some((90, 29)), false, failure(9_000), ""),
+        (site("shop/web"), Some((90, 22)), false, failure(1), "CertificateExpiring*its renewal fails: REASON"),
+        (site("shop/web"), Some((365, 364)), true, None, ""),
+        (site("shop/web"), Some((365, 364)), true, failure(899), ""),
+        (site("shop/web"), Some((365, 364)), true, failure(900), "CertificateNotIssued*for shop.example: REASON"),
+        (site("bank/web shop/web"), None, false, failure(900), "CertificateNotIssued/Secret/kube-system/tls"),
+        (CertificateRole::Authority, Some((3_650, 91)), true, None, ""),
+        (CertificateRole::Authority, Some((3_650, 89)), true, None, "the cluster's CA expires"),
+        (CertificateRole::Member("/peer.crt".into()), Some((365, 13)), false, None, "in /peer.crt expires"),
+    ] {
+        let life = life.map(|(life, rest)| CertificateLife {
+            start_s: NOW_S + (rest - life) * DAY_S,
+            end_s: NOW_S + rest * DAY_S,
+            is_self_signed,
+        });
+        // Two hosts of an Ingress share their problem.
+        let certificates = vec![CertificateFacts { role, life, failure }; 2];
+        let mut scene = Scene::with_facts(DataFacts { certificates, ..DataFacts::default() });
+        scene.lists(want).facts.certificates.clear();
+        scene.lists("");
+    }
+    for (name, want) in [("a", "CertificateExpiring/Node//a*has not renewed the node's login"), ("lost", "")] {
+        let warnings = NodeWarnings { login_end: Some(ago(-7 * DAY_S)), ..NodeWarnings::default() };
+        Scene::new([node(name, warnings)]).lists(want).put(node(name, NodeWarnings::default())).lists("");
+    }
+}
+
+#[test]
+fn an_image_needs_two_copies_only_where_two_nodes_can_keep_them() {
+    for (keepers, lack, age_s, nodes, want) in [
+        ("a b", "", 900, "a b", ""),
+        ("a", REDUNDANT, 900, "a", ""),
+        ("a", REDUNDANT, 900, "a old", ""),
+        ("a", REDUNDANT, 900, "a cordoned", ""),
+        ("a lost", REDUNDANT, 900, "a lost", ""),
+        ("a", REDUNDANT, 899, "a b", ""),
+        ("a", REDUNDANT, 900, "a b", "ImageLacksCopies*image docker.io/library/web:1 has too few copies: REASON"),
+        ("", AVAILABLE, 900, "a", "critical ImageLost*not available: REASON*minictl image rm sha256:abc"),
+        ("", AVAILABLE, -9_000, "a", ""),
+        ("lost", AVAILABLE, 900, "a lost", ""),
+    ] {
+        let mut image = ClusterImage::new("docker.io/library/web:1");
+        let keepers = keepers.split_whitespace().map(str::to_owned).collect();
+        image.status.versions.push(ImageVersion { id: "sha256:abc".into(), nodes: keepers, ..ImageVersion::default() });
+        let (r#type, status, message, last_transition_time) =
+            (lack.into(), "False".into(), "REASON".into(), Some(ago(age_s)));
+        image.status.conditions.push(Condition {
+            r#type,
+            status,
+            message,
+            last_transition_time,
+            ..Condition::default()
+        });
+        let mut scene = Scene::new([]);
+        scene.objects.0.clear();
+        for name in nodes.split(' ') {
+            scene.put(node(name, NodeWarnings::default()));
+        }
+        scene.put(image.to_object()).lists(want);
+        image.status.conditions.clear();
+        scene.put(image.to_object()).lists("");
+    }
+}

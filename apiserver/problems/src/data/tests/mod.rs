@@ -1,0 +1,112 @@
+//! Each row of these tables has parts of the one problem that a new tracker lists, or nothing.
+
+mod backups;
+mod claims;
+mod cluster;
+
+use minipod_clock::Timers;
+use minipod_decisions::fake::Objects;
+use minipod_proto::{
+    Kind, Resource, features, manifest, node_loss,
+    v1::{Node, NodeWarnings, Object, Time},
+};
+
+use super::DataFacts;
+use crate::{ClusterFacts, Patience, ProblemReport, ProblemTracker};
+
+/// The present is 2026-01-10T00:00:00Z.
+const NOW_S: i64 = 1_768_003_200;
+
+/// The time this many seconds before the present.
+fn ago(seconds: i64) -> Time {
+    Time::from_unix(NOW_S - seconds, 0)
+}
+
+/// An object with the name `a`, an hour old. `@N` in its YAML stands for the time `N` seconds before the present.
+fn object(kind: Kind, namespace: &str, fields: &str) -> Object {
+    let mut parts = fields.split('@');
+    let mut fields = parts.next().unwrap_or_default().to_owned();
+    for part in parts {
+        let (number, rest) =
+            part.split_at(part.find(|letter: char| letter != '-' && !letter.is_ascii_digit()).unwrap_or(part.len()));
+        fields += &format!("'{}'{rest}", ago(number.parse().expect("seconds")));
+    }
+    let text = format!("{{apiVersion: minipod.dev/v1, kind: {kind}, metadata: {{name: a}}, {fields}}}");
+    let mut object = Object::from_json(kind, manifest::parse_value(&text).expect("YAML")).expect("an object");
+    object.meta_mut().expect("metadata").namespace = namespace.to_owned();
+    aged(object, 3_600)
+}
+
+fn aged(mut object: Object, seconds: i64) -> Object {
+    object.meta_mut().expect("metadata").creation_timestamp = Some(ago(seconds));
+    object
+}
+
+/// The node `lost` has been silent for an hour, `cordoned` is so, and `old` has an agent of an earlier release.
+fn node(name: &str, warnings: NodeWarnings) -> Object {
+    let mut node = Node::default();
+    node.meta_mut().name = name.to_owned();
+    node.spec_mut().unschedulable = name == "cordoned";
+    node.status_mut().declared_features.extend((name != "old").then(|| features::CLUSTER_IMAGES.to_owned()));
+    node.status_mut().warnings = Some(Box::new(warnings));
+    node.status_mut().set_condition("Ready", if name == "lost" { "Unknown" } else { "True" }, "", "", ago(3_600));
+    if name == "lost" {
+        node_loss::set_unreachable(&mut node, ago(3_600));
+    }
+    node.into()
+}
+
+/// A cluster with the nodes `a`, `b` and `lost`, and a tracker that looks at it.
+struct Scene {
+    objects: Objects,
+    facts: DataFacts,
+    timers: Timers,
+    tracker: ProblemTracker,
+}
+
+impl Scene {
+    fn new(objects: impl IntoIterator<Item = Object>) -> Scene {
+        let (timers, tracker) = (Timers::steady(NOW_S * 1_000), ProblemTracker::new(Patience::USUAL));
+        let mut scene = Scene { objects: Objects::default(), facts: DataFacts::default(), timers, tracker };
+        let nodes = ["a", "b", "lost"].map(|name| node(name, NodeWarnings::default()));
+        for object in nodes.into_iter().chain(objects) {
+            scene.put(object);
+        }
+        scene
+    }
+
+    fn with_facts(facts: DataFacts) -> Scene {
+        Scene { facts, ..Scene::new([]) }
+    }
+
+    fn put(&mut self, object: Object) -> &mut Scene {
+        self.objects.0.insert((object.kind_of().expect("a kind"), object.key()), object.into());
+        self
+    }
+
+    fn pass(&mut self, seconds: i64) -> &mut Scene {
+        self.timers.now_ms += seconds * 1_000;
+        self
+    }
+
+    fn report(&mut self) -> ProblemReport {
+        let facts = ClusterFacts { data: self.facts.clone(), ..ClusterFacts::default() };
+        let mut report = self.tracker.look(&self.objects, &facts, self.timers);
+        report.problems.retain(|problem| problem.id.kind != crate::ProblemKind::NodeLost);
+        report
+    }
+
+    /// Asserts that the list is empty if `want` is, and otherwise has one problem with all parts between the `*`.
+    #[track_caller]
+    fn lists(&mut self, want: &str) -> &mut Scene {
+        let problems = self.report().problems;
+        let lines = problems.iter().map(|problem| {
+            format!("{} {}: {} => {}", problem.severity.name(), problem.id, problem.cause, problem.command)
+        });
+        let lines = Vec::from_iter(lines);
+        assert_eq!(lines.len(), usize::from(!want.is_empty()), "want {want:?}: {lines:#?}");
+        assert!(lines.iter().all(|line| want.split('*').all(|part| line.contains(part))), "want {want:?}: {lines:#?}");
+        assert!(problems.iter().all(|problem| problem.since.unix_ms() <= self.timers.now_ms), "{problems:?}");
+        self
+    }
+}

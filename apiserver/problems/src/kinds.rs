@@ -1,0 +1,204 @@
+//! The fixed kinds of problems. Receivers of alarms match their names, so a name never changes.
+
+/// How soon somebody should act. The more urgent severity sorts first.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub enum Severity {
+    /// Something does not serve, or data is lost.
+    Critical,
+    /// The cluster works, but with less to spare.
+    Warning,
+}
+
+impl Severity {
+    /// The word in the API, in metrics and in alarms.
+    #[must_use]
+    pub fn name(self) -> &'static str {
+        match self {
+            Severity::Critical => "critical",
+            Severity::Warning => "warning",
+        }
+    }
+}
+
+macro_rules! kinds {
+    ($($(#[$doc:meta])* $kind:ident $severity:ident $lasts_s:literal;)*) => {
+        /// The kinds of problems.
+        #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
+        pub enum ProblemKind {
+            $($(#[$doc])* $kind,)*
+        }
+
+        impl ProblemKind {
+            /// All kinds.
+            pub const ALL: &[ProblemKind] = &[$(ProblemKind::$kind,)*];
+
+            /// The name in the API, in metrics and in alarms.
+            #[must_use]
+            pub fn name(self) -> &'static str {
+                match self {
+                    $(ProblemKind::$kind => stringify!($kind),)*
+                }
+            }
+
+            /// The usual severity. A rule may give a problem the other one.
+            #[must_use]
+            pub fn severity(self) -> Severity {
+                match self {
+                    $(ProblemKind::$kind => Severity::$severity,)*
+                }
+            }
+
+            /// The seconds for which a state must last before it is a problem.
+            #[must_use]
+            pub fn lasts_s(self) -> i64 {
+                match self {
+                    $(ProblemKind::$kind => $lasts_s,)*
+                }
+            }
+        }
+    };
+}
+
+// Each row has the name, the usual severity, and the seconds for which the state must last.
+kinds! {
+    /// A node is silent, or its machine is off.
+    NodeLost Critical 180;
+    /// A node's agent reports that the node cannot run pods.
+    NodeNotReady Critical 180;
+    /// The pods of some nodes do not reach each other.
+    PodNetworkBroken Critical 180;
+    /// A node is short of disk space.
+    NodeDiskLow Warning 120;
+    /// A node is short of memory.
+    NodeMemoryLow Warning 120;
+    /// A node is short of process ids.
+    NodeProcessesLow Warning 120;
+    /// No scheduler gives nodes to new pods.
+    NoScheduler Critical 180;
+    /// An APIService does not answer.
+    APIServiceDown Warning 300;
+    /// The deletion of a namespace does not end.
+    NamespaceStuck Warning 3600;
+    /// A target of alarms takes no messages.
+    AlarmTargetFailing Warning 300;
+
+    /// A container fails again and again.
+    PodCrashing Warning 120;
+    /// The kernel has killed a container for its memory.
+    PodOutOfMemory Warning 0;
+    /// A node cannot get the image of a container.
+    PodImageMissing Warning 180;
+    /// No node can take a pod.
+    PodUnschedulable Warning 300;
+    /// A pod has a node, and its containers do not start.
+    PodNotStarting Warning 600;
+    /// A pod runs, and is not ready.
+    PodNotReady Warning 600;
+    /// A deleted pod does not end.
+    PodNotEnding Warning 600;
+    /// A pod without a controller has failed.
+    PodFailed Warning 60;
+    /// The API server refuses the pods of a workload.
+    CannotCreatePods Warning 180;
+    /// A workload has no ready pod, and no other kind says why.
+    NoReadyPod Critical 600;
+    /// A sleeping workload would get no ready pod.
+    CannotWake Critical 120;
+    /// The release of a Deployment or of a Sidecar has failed.
+    ReleaseFailed Warning 0;
+    /// The release of a Sidecar waits for pods that it may not change.
+    ReleaseStuck Warning 1800;
+    /// A Job, or the last run of a CronJob, has failed.
+    JobFailed Warning 0;
+
+    /// The store has no majority, or an API server cannot reach it.
+    StoreDown Critical 60;
+    /// A member of the store is away, and the others still have a majority.
+    StoreMemberDown Warning 180;
+    /// The store is near its quota, or full.
+    StoreNearlyFull Warning 60;
+    /// The scheduled snapshots of the store fail.
+    SnapshotFailed Warning 300;
+    /// The clocks of two machines differ.
+    ClockOff Warning 300;
+    /// A certificate is near its end, or has ended.
+    CertificateExpiring Warning 120;
+    /// A site or an API server gets no certificate.
+    CertificateNotIssued Warning 900;
+    /// The last backup of a plan has failed.
+    BackupFailed Warning 0;
+    /// A plan has made no backup in time.
+    BackupOverdue Warning 0;
+    /// The next backup of a plan cannot work.
+    BackupBlocked Warning 300;
+    /// A suspended plan has left out backups.
+    BackupSuspended Warning 0;
+    /// The check of stored backups has found damage.
+    BackupDamaged Critical 0;
+    /// The daily care of a destination has failed, or does not run.
+    BackupCareFailed Warning 0;
+    /// The data of a claim is gone.
+    ClaimLost Critical 0;
+    /// A claim has little free space.
+    ClaimNearlyFull Warning 300;
+    /// The standby copy of a claim is old, or missing.
+    ClaimCopyOld Warning 300;
+    /// A plan works, and a claim that it covers has no good backup.
+    ClaimNotBackedUp Warning 0;
+    /// A move or a promotion has failed.
+    MoveFailed Warning 0;
+    /// A move waits, and copies nothing.
+    MoveStuck Warning 600;
+    /// A promotion waits, and so its application is down.
+    PromotionStuck Critical 60;
+    /// A restore has failed.
+    RestoreFailed Warning 0;
+    /// A restore waits, and copies nothing.
+    RestoreStuck Warning 600;
+    /// After a restore, a claim lacks its data or its newest data.
+    RestoreIncomplete Warning 0;
+    /// No node has a loaded image any more.
+    ImageLost Critical 120;
+    /// A loaded image has only one copy, although a second node could keep one.
+    ImageLacksCopies Warning 900;
+}
+
+impl ProblemKind {
+    /// The kind with this [name](ProblemKind::name).
+    #[must_use]
+    pub fn from_name(name: &str) -> Option<ProblemKind> {
+        ProblemKind::ALL.iter().copied().find(|kind| kind.name() == name)
+    }
+
+    /// The seconds for which a state must be gone before its problem has ended.
+    #[must_use]
+    pub fn lingers_s(self) -> i64 {
+        match self {
+            // The pod that replaces a crashing one may run for a while before it fails too.
+            ProblemKind::PodCrashing | ProblemKind::PodOutOfMemory => 300,
+            _ => 60,
+        }
+    }
+}
+
+/// Scales all times for which the rules wait. Tests of whole clusters shorten them.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Patience {
+    divisor: u32,
+}
+
+impl Patience {
+    /// The times of `docs/reference/problems.md`.
+    pub const USUAL: Patience = Patience { divisor: 1 };
+
+    /// Times that are shorter by this factor. 0 counts as 1.
+    #[must_use]
+    pub fn divided_by(divisor: u32) -> Patience {
+        Patience { divisor: divisor.max(1) }
+    }
+
+    /// The milliseconds that stand for a usual time of `seconds`.
+    pub(crate) fn ms(self, seconds: i64) -> i64 {
+        seconds.saturating_mul(1_000) / i64::from(self.divisor)
+    }
+}

@@ -1,0 +1,192 @@
+//! One look at the cluster: the input of the rules, and the decision which of their findings are problems.
+
+use std::collections::BTreeMap;
+
+use minipod_api_types::ClusterView;
+use minipod_clock::Timers;
+use minipod_proto::v1::Time;
+
+use crate::{Patience, Problem, ProblemId, ProblemKind, data::DataFacts};
+
+/// After the start of the API server or a jump of its clock, stored states may be old. Nodes and controllers get at
+/// most this time to correct them.
+pub(crate) const SETTLE_S: i64 = 180;
+
+/// The facts about a cluster that no object has.
+#[derive(Debug, Clone, Default, PartialEq)]
+pub struct ClusterFacts {
+    /// Whether a default scheduler is connected to any API server. `None` if this server cannot tell.
+    pub has_scheduler: Option<bool>,
+    /// The time at which the last scheduler has left, if this server knows it.
+    pub scheduler_left_at: Option<Time>,
+    /// The store, the API servers, certificates, clocks and the use of claims.
+    pub data: DataFacts,
+}
+
+/// A state that a look has found, or could not judge.
+#[derive(Debug, Clone, Default)]
+pub(crate) struct Sighting {
+    pub since_ms: i64,
+    /// `None` while the state has not lasted long enough, or another problem hides it.
+    pub listed: Option<Problem>,
+    /// Whether the state has been a problem. It is then listed again without a wait.
+    pub has_begun: bool,
+    /// The first look that has not listed the problem any more.
+    unlisted_ms: Option<i64>,
+    /// The first look whose rules have not mentioned the problem any more.
+    missed_ms: Option<i64>,
+    /// Why a state that has not begun is not listed.
+    pub delay: Delay,
+}
+
+/// The reason for which a state is no problem yet.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub(crate) enum Delay {
+    /// The state has not lasted long enough.
+    #[default]
+    Young,
+    /// The same, but no object says when the state has begun.
+    Undated,
+    /// Another problem explains the state.
+    Hidden,
+    /// That problem has ended, and the state has until this time to end too.
+    RecoversUntil(i64),
+}
+
+/// The input and the output of the rules.
+pub(crate) struct Look<'a> {
+    pub view: &'a dyn ClusterView,
+    pub facts: &'a ClusterFacts,
+    pub now: Time,
+    pub timers: Timers,
+    pub patience: Patience,
+    /// Whether the tracker is so new that it may not have seen enough of a problem that another server has listed.
+    pub is_newcomer: bool,
+    /// The sightings of the previous look.
+    pub before: &'a BTreeMap<ProblemId, Sighting>,
+    pub found: BTreeMap<ProblemId, Sighting>,
+    /// The earliest time at which a rule would decide otherwise.
+    pub next_ms: Option<i64>,
+}
+
+impl Look<'_> {
+    /// Reports a bad state. It becomes a problem when it has lasted for the time of its kind. `since` is its start
+    /// according to the objects. Without that time, or with one in the future, the state counts from the first look
+    /// that has found it.
+    pub fn report(&mut self, since: Option<Time>, problem: Problem) {
+        if self.has_begun(&problem.id) || self.is_due(problem.id.kind, self.since_ms(&problem.id, since)) {
+            self.list(since, problem);
+        } else {
+            self.wait(problem.id, since);
+        }
+    }
+
+    /// As [`Look::report`], for a state that has lasted long enough.
+    pub fn list(&mut self, since: Option<Time>, mut problem: Problem) {
+        let since_ms = self.since_ms(&problem.id, since).min(self.timers.now_ms);
+        problem.since = Time::from_unix_ms(since_ms);
+        let (id, listed) = (problem.id.clone(), Some(problem));
+        self.found.insert(id, Sighting { since_ms, listed, has_begun: true, ..Sighting::default() });
+    }
+
+    /// As [`Look::report`], for a state that is no problem yet.
+    pub fn wait(&mut self, id: ProblemId, since: Option<Time>) {
+        let is_dated = since.is_some_and(|time| !self.timers.is_ahead(time.unix_ms()));
+        let delay = if is_dated { Delay::Young } else { Delay::Undated };
+        let sighting = Sighting { delay, ..self.unlisted(&id, self.since_ms(&id, since)) };
+        if self.found.get(&id).is_none_or(|known| known.listed.is_none()) {
+            self.found.insert(id, sighting);
+        }
+    }
+
+    /// Says that another problem hides this one, so that nobody can tell whether it has ended.
+    pub fn hide(&mut self, id: ProblemId) {
+        self.set_aside(id, Delay::Hidden);
+    }
+
+    /// Whether a state that another problem has hidden still has time to end. If so, this notes the state.
+    pub fn may_recover(&mut self, id: &ProblemId) -> bool {
+        let latest_ms = self.timers.now_ms + self.patience.ms(SETTLE_S);
+        let until_ms = match self.before.get(id).filter(|earlier| !earlier.has_begun).map(|earlier| earlier.delay) {
+            Some(Delay::Hidden) => latest_ms,
+            Some(Delay::RecoversUntil(until_ms)) => until_ms.min(latest_ms),
+            _ => return false,
+        };
+        let has_time = !self.has_come_ms(until_ms);
+        if has_time {
+            self.set_aside(id.clone(), Delay::RecoversUntil(until_ms));
+        }
+        has_time
+    }
+
+    fn set_aside(&mut self, id: ProblemId, delay: Delay) {
+        // The hidden time does not count for a state that is no problem yet.
+        let sighting = self.unlisted(&id, if self.has_begun(&id) { self.since_ms(&id, None) } else { i64::MAX });
+        self.found.entry(id).or_insert(Sighting { delay, ..sighting });
+    }
+
+    /// Says that healthy clusters have this state too, but that it may be a problem that another server has listed.
+    pub fn doubt(&mut self, id: ProblemId) {
+        if self.is_newcomer && !self.has_begun(&id) {
+            self.set_aside(id, Delay::Young);
+        }
+    }
+
+    fn unlisted(&self, id: &ProblemId, since_ms: i64) -> Sighting {
+        let now_ms = self.timers.now_ms;
+        let unlisted_ms = self.before.get(id).and_then(|earlier| earlier.unlisted_ms).unwrap_or(now_ms).min(now_ms);
+        let has_begun = self.has_begun(id);
+        Sighting { since_ms, has_begun, unlisted_ms: Some(unlisted_ms), ..Sighting::default() }
+    }
+
+    /// Keeps the problems that no rule has mentioned for a while, so that a state that comes and goes is one problem.
+    pub fn linger(&mut self) {
+        for (id, earlier) in self.before.iter().filter(|(_, earlier)| earlier.has_begun) {
+            let missed_ms = earlier.missed_ms.unwrap_or(i64::MAX).min(self.timers.now_ms);
+            if !self.found.contains_key(id) && !self.has_come_ms(missed_ms + self.patience.ms(id.kind.lingers_s())) {
+                let sighting = Sighting { missed_ms: Some(missed_ms), ..self.unlisted(id, earlier.since_ms) };
+                self.found.insert(id.clone(), sighting);
+            }
+        }
+    }
+
+    /// The time at which a problem ends unless its state comes back. `None` if it has not begun.
+    pub fn lingers_until_ms(&self, id: &ProblemId) -> Option<i64> {
+        let earlier = self.before.get(id).filter(|earlier| earlier.has_begun)?;
+        Some(earlier.unlisted_ms.unwrap_or(self.timers.now_ms) + self.patience.ms(id.kind.lingers_s()))
+    }
+
+    /// Whether this problem was listed, and has not ended. A rule with a threshold can so end its problem at a lower
+    /// value than it begins.
+    pub fn has_begun(&self, id: &ProblemId) -> bool {
+        self.before.get(id).is_some_and(|earlier| earlier.has_begun)
+    }
+
+    /// The start of a state. A problem keeps the start with which it has begun.
+    pub fn since_ms(&self, id: &ProblemId, stored: Option<Time>) -> i64 {
+        let now_ms = self.timers.now_ms;
+        let stored_ms = stored.map(|time| time.unix_ms()).filter(|ms| !self.timers.is_ahead(*ms));
+        let earlier_ms = self.before.get(id).map(|earlier| earlier.since_ms).filter(|ms| *ms <= now_ms);
+        if self.has_begun(id) { earlier_ms.or(stored_ms) } else { stored_ms.or(earlier_ms) }.unwrap_or(now_ms)
+    }
+
+    /// Whether a state that began at `since_ms` has lasted for the time of its kind. If not, this asks for a new look.
+    pub fn is_due(&mut self, kind: ProblemKind, since_ms: i64) -> bool {
+        let settled_ms = self.timers.steady_since_ms + self.patience.ms(kind.lasts_s().min(SETTLE_S));
+        let due_ms = since_ms.saturating_add(self.patience.ms(kind.lasts_s())).max(settled_ms);
+        kind.lasts_s() == 0 || self.has_come_ms(due_ms)
+    }
+
+    /// Whether this time has come. If not, this asks for a new look at that time.
+    pub fn has_come(&mut self, time: Time) -> bool {
+        self.has_come_ms(time.unix_ms())
+    }
+
+    /// As [`Look::has_come`], in milliseconds since 1970.
+    pub fn has_come_ms(&mut self, time_ms: i64) -> bool {
+        if time_ms > self.timers.now_ms {
+            self.next_ms = Some(self.next_ms.map_or(time_ms, |next_ms| next_ms.min(time_ms)));
+        }
+        time_ms <= self.timers.now_ms
+    }
+}

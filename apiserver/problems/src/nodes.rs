@@ -1,0 +1,240 @@
+//! The problems of nodes, of the network between them, and of the scheduler. Each stands for all pods that suffer from
+//! it.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use minipod_api_types::{ClusterView, SharedObject};
+use minipod_proto::{
+    Kind, Resource,
+    encryption::{NETWORK_UNAVAILABLE, is_absent},
+    node_loss, scheduling,
+    v1::{Node, NodeCondition, Pod, Time},
+};
+
+use crate::{
+    Problem, ProblemId, ProblemKind, ProblemObject, Severity,
+    findings::PodCounts,
+    look::Look,
+    problem::{counted, minictl},
+};
+
+/// The conditions that keep new pods from a node, and the resource that each is about.
+const PRESSURES: [(&str, ProblemKind, &str); 3] = [
+    ("DiskPressure", ProblemKind::NodeDiskLow, "disk space"),
+    ("MemoryPressure", ProblemKind::NodeMemoryLow, "memory"),
+    ("PIDPressure", ProblemKind::NodeProcessesLow, "process ids"),
+];
+/// A cause names at most so many workloads or nodes.
+const MAX_NAMED: usize = 3;
+
+/// The pods that suffer from one problem of the cluster.
+#[derive(Default)]
+pub(crate) struct Toll {
+    /// Their numbers by namespace.
+    pods: BTreeMap<String, u32>,
+    workloads: BTreeSet<ProblemObject>,
+}
+
+impl Toll {
+    /// Counts a pod of this workload. A stopped workload has no pod, and counts as one.
+    pub fn add(&mut self, workload: &ProblemObject) {
+        *self.pods.entry(workload.namespace.clone()).or_default() += 1;
+        if !self.workloads.contains(workload) {
+            self.workloads.insert(workload.clone());
+        }
+    }
+
+    /// A problem whose cause goes on with the pods and claims that wait, and the workloads that are down.
+    fn problem(&self, id: ProblemId, cause: &str, claims: usize, view: &dyn ClusterView) -> Problem {
+        let pods: u32 = self.pods.values().sum();
+        let counts = [(pods as usize, "pod"), (claims, "claim")].into_iter().filter(|(count, _)| *count > 0);
+        let waiting: Vec<String> = counts.map(|(count, noun)| counted(count, noun)).collect();
+        let is_down = |workload: &&ProblemObject| {
+            workload.get(view).and_then(|stored| PodCounts::of(&stored)).is_some_and(PodCounts::is_down)
+        };
+        let down: Vec<String> = self.workloads.iter().filter(is_down).map(ProblemObject::to_string).collect();
+        let mut cause = cause.to_owned();
+        cause.extend((!waiting.is_empty()).then(|| format!("; this affects {}", waiting.join(" and "))));
+        cause.extend((!down.is_empty()).then(|| format!("; no pod is ready in {}", some_of(&down))));
+        let command = id.object.command("why");
+        let mut problem = Problem::new(id.kind, id.object, &cause, command);
+        (problem.count, problem.affected_pods) = (pods.max(1), self.pods.clone());
+        if !down.is_empty() {
+            problem.severity = Severity::Critical;
+        }
+        problem
+    }
+}
+
+fn some_of(names: &[String]) -> String {
+    match names.split_at_checked(MAX_NAMED) {
+        Some((named, others)) if !others.is_empty() => format!("{} and {} more", named.join(", "), others.len()),
+        _ => names.join(", "),
+    }
+}
+
+fn condition_if_true<'a>(node: &'a Node, name: &str) -> Option<&'a NodeCondition> {
+    node.condition(name).filter(|condition| condition.status == "True")
+}
+
+/// Whether a node gets no new pods because of a fault.
+fn is_closed(node: &Node) -> bool {
+    !node.is_ready() || PRESSURES.iter().any(|(name, ..)| condition_if_true(node, name).is_some())
+}
+
+/// Whether these rules need to look at a node.
+pub(crate) fn is_suspect(node: &Node) -> bool {
+    is_closed(node) || condition_if_true(node, NETWORK_UNAVAILABLE).is_some()
+}
+
+fn is_out_of_contact(node: &Node) -> bool {
+    !node.is_ready() && (is_absent(node) || node_loss::is_shut_down(node))
+}
+
+/// Whether a node is silent or off. Its problem then stands for its claims too.
+pub(crate) fn is_lost(view: &dyn ClusterView, name: &str) -> bool {
+    view.get(Kind::Node, name).is_some_and(|stored| stored.as_node().is_some_and(is_out_of_contact))
+}
+
+/// The suspect nodes during one look, and the pods that suffer from them.
+pub(crate) struct SuspectNodes<'a> {
+    view: &'a dyn ClusterView,
+    nodes: BTreeMap<&'a str, (SharedObject, Toll)>,
+    /// The results of [`SuspectNodes::ready_since_ms`].
+    ready_since_ms: BTreeMap<&'a str, Option<i64>>,
+}
+
+impl<'a> SuspectNodes<'a> {
+    pub fn read(names: &'a BTreeSet<String>, view: &'a dyn ClusterView) -> SuspectNodes<'a> {
+        let nodes = names.iter().filter_map(|name| Some((&**name, (view.get(Kind::Node, name)?, Toll::default()))));
+        SuspectNodes { view, nodes: nodes.collect(), ready_since_ms: BTreeMap::new() }
+    }
+
+    /// `None` if the node is gone or not ready. The statuses of its pods mean nothing then.
+    pub fn ready_since_ms(&mut self, name: &'a str) -> Option<i64> {
+        *self.ready_since_ms.entry(name).or_insert_with(|| {
+            let stored = self.view.get(Kind::Node, name)?;
+            let ready = condition_if_true(stored.as_node()?, "Ready")?;
+            Some(ready.last_transition_time.map_or(0, |time| time.unix_ms()))
+        })
+    }
+
+    /// Counts a pod of this workload for the node's problem.
+    pub fn charge(&mut self, node: &str, workload: &ProblemObject) {
+        if let Some((_, toll)) = self.nodes.get_mut(node) {
+            toll.add(workload);
+        }
+    }
+
+    /// Whether a node gets no new pods because of a fault.
+    pub fn is_closed(&self, name: &str) -> bool {
+        self.nodes.get(name).and_then(|(stored, _)| stored.as_node()).is_some_and(is_closed)
+    }
+
+    /// A closed node that the pod's selectors allow, if they allow no open node.
+    pub fn only_choice(&self, pod: &Pod) -> Option<String> {
+        let allows = |node: &&Node| scheduling::node_matches(pod.spec(), &node.meta().labels, node.name());
+        let suspects = self.nodes.values().filter_map(|(stored, _)| stored.as_node());
+        let closed = suspects.filter(|node| is_closed(node)).find(allows)?;
+        let all = self.view.list(Kind::Node, "");
+        all.iter().filter_map(|stored| stored.as_node()).filter(allows).all(is_closed).then(|| closed.name().to_owned())
+    }
+
+    pub fn report(&self, look: &mut Look) {
+        let mut claims: BTreeMap<String, usize> = BTreeMap::new();
+        if self.nodes.values().any(|(stored, _)| stored.as_node().is_some_and(|node| !node.is_ready())) {
+            for stored in self.view.list(Kind::PersistentVolumeClaim, "") {
+                let node = stored.as_claim().and_then(|claim| claim.node()).unwrap_or_default();
+                *claims.entry(node.to_owned()).or_default() += 1;
+            }
+        }
+        for (name, (stored, toll)) in &self.nodes {
+            match stored.as_node() {
+                Some(node) if node.is_ready() => report_pressures(node, toll, look),
+                Some(node) => report_unready(node, toll, claims.get(*name).copied().unwrap_or(0), look),
+                None => {}
+            }
+        }
+        self.report_network(look);
+    }
+
+    /// One node behind a firewall makes all nodes complain, so the network has one problem.
+    fn report_network(&self, look: &mut Look) {
+        let nodes = || self.nodes.values().filter_map(|(stored, _)| stored.as_node());
+        let ready = nodes().filter(|node| node.is_ready());
+        let cut: Vec<_> =
+            ready.filter_map(|node| Some((node, condition_if_true(node, NETWORK_UNAVAILABLE)?))).collect();
+        // The node that misses the most other nodes has the longest message.
+        let Some((worst, condition)) = cut.iter().max_by_key(|(_, condition)| condition.message.len()) else { return };
+        let object = ProblemObject::of_cluster("Network", "");
+        // A node whose peers are all lost cannot tell that from a closed firewall.
+        let lost = nodes().filter(|node| is_out_of_contact(node)).count();
+        if lost > 0 && lost + 1 == self.view.list(Kind::Node, "").len() {
+            return look.hide(ProblemId { object, kind: ProblemKind::PodNetworkBroken });
+        }
+        let cause = format!("the node {} does not reach the pods of all nodes: {}", worst.name(), condition.message);
+        let mut problem =
+            Problem::new(ProblemKind::PodNetworkBroken, object, &cause, minictl(&["network", "status"], ""));
+        problem.count = cut.len() as u32;
+        look.report(cut.iter().filter_map(|(_, cut)| cut.last_transition_time).min_by_key(Time::unix_ms), problem);
+    }
+}
+
+fn id_of(node: &Node, kind: ProblemKind) -> ProblemId {
+    ProblemId { object: ProblemObject::of(Kind::Node, node.meta()), kind }
+}
+
+fn report_pressures(node: &Node, toll: &Toll, look: &mut Look) {
+    for (name, kind, resource) in PRESSURES {
+        if let Some(pressure) = condition_if_true(node, name) {
+            let cause = format!("the node is short of {resource}, and takes no new pods: {}", pressure.message);
+            let mut problem = toll.problem(id_of(node, kind), &cause, 0, look.view);
+            problem.command = minictl(&["describe", &format!("node/{}", node.name())], "");
+            look.report(pressure.last_transition_time, problem);
+        }
+    }
+}
+
+fn report_unready(node: &Node, toll: &Toll, claims: usize, look: &mut Look) {
+    let ready = node.condition("Ready");
+    let (message, changed) = ready.map_or(("", None), |ready| (&ready.message, ready.last_transition_time));
+    let (kind, cause, since) = match node_loss::unreachable(node) {
+        _ if node_loss::is_marked_silent(node) || node_loss::is_shut_down(node) => {
+            (ProblemKind::NodeLost, message.to_owned(), changed)
+        }
+        Some(taint) => {
+            (ProblemKind::NodeLost, format!("the node is silent, and said last: {message}"), taint.time_added)
+        }
+        None => (ProblemKind::NodeNotReady, format!("the node cannot run pods: {message}"), changed),
+    };
+    // Nobody can tell whether the node's other problems have ended.
+    let kinds = PRESSURES.map(|(_, kind, _)| kind).into_iter().chain([ProblemKind::NodeNotReady]);
+    kinds.for_each(|other| look.hide(id_of(node, other)));
+    // An administrator has drained this node for maintenance. DaemonSets stay on such a node.
+    let is_idle = claims == 0 && toll.workloads.iter().all(|workload| workload.kind == Kind::DaemonSet.name());
+    if node.spec().unschedulable && is_idle {
+        return look.hide(id_of(node, kind));
+    }
+    look.report(since, toll.problem(id_of(node, kind), &cause, claims, look.view));
+}
+
+/// Reports the scheduler if it is not connected, or if it has not looked at the pods of `toll` since `since_ms`.
+pub(crate) fn report_scheduler(toll: &Toll, since_ms: Option<i64>, look: &mut Look) {
+    // A cluster without nodes may serve only the API.
+    let is_absent = look.facts.has_scheduler == Some(false) && !look.view.list(Kind::Node, "").is_empty();
+    let cause = match since_ms {
+        _ if is_absent => "no scheduler is connected, so new pods get no node",
+        Some(_) => "no scheduler looks at new pods, so they get no node",
+        None => return,
+    };
+    let id = ProblemId { object: ProblemObject::of_cluster("Scheduler", ""), kind: ProblemKind::NoScheduler };
+    // A scheduler that works has a young pod to look at in many moments.
+    if !is_absent && since_ms.is_some_and(|since_ms| !look.is_due(id.kind, since_ms)) {
+        return look.doubt(id);
+    }
+    let earliest_ms =
+        look.since_ms(&id, look.facts.scheduler_left_at.filter(|_| is_absent)).min(since_ms.unwrap_or(i64::MAX));
+    let mut problem = toll.problem(id, cause, 0, look.view);
+    problem.command = minictl(&["get", "pods", "-A", "--field-selector", "status.phase=Pending"], "");
+    look.report(Some(Time::from_unix_ms(earliest_ms)), problem);
+}

@@ -1,0 +1,124 @@
+//! Reduces a pod to its *symptoms*. The tracker keeps those, so that a look needs no pod but one for each problem.
+
+mod causes;
+mod streak;
+mod wait;
+
+use minipod_clock::Timers;
+use minipod_decisions::{pod_stage, pods::is_ready};
+use minipod_proto::{
+    Kind, Resource,
+    v1::{Container, ContainerStatus, Pod},
+};
+
+pub(crate) use self::{causes::describe, streak::Streak, wait::Wait};
+use crate::{Patience, ProblemKind, ProblemObject};
+
+/// A pod that does not serve, or has failed lately.
+pub(crate) struct SuspectPod {
+    pub uid: String,
+    /// The pod's controller, or else the pod itself.
+    pub owner: ProblemObject,
+    /// Empty for a pod without a node.
+    pub node: String,
+    pub created_ms: i64,
+    wait: Option<Wait>,
+    streaks: Vec<Streak>,
+}
+
+/// One thing that is wrong with a pod.
+#[derive(Clone, Copy)]
+pub(crate) enum Symptom<'a> {
+    Waits(&'a Wait),
+    Fails(&'a Streak),
+}
+
+impl<'a> Symptom<'a> {
+    /// The kind of problem that the symptom can become.
+    pub fn kind(self) -> Option<ProblemKind> {
+        match self {
+            Symptom::Waits(wait) => wait.kind,
+            Symptom::Fails(streak) if streak.is_out_of_memory => Some(ProblemKind::PodOutOfMemory),
+            Symptom::Fails(_) => Some(ProblemKind::PodCrashing),
+        }
+    }
+
+    /// Whether the symptom belongs to a problem of this kind. A container that is short of memory may be killed in one
+    /// run, and exit with an error in the next.
+    pub fn fits(self, kind: ProblemKind) -> bool {
+        match self {
+            Symptom::Waits(wait) => wait.kind == Some(kind),
+            Symptom::Fails(_) => matches!(kind, ProblemKind::PodCrashing | ProblemKind::PodOutOfMemory),
+        }
+    }
+
+    /// The Sidecar, if the symptom is that of its helper.
+    pub fn sidecar(self) -> Option<&'a ProblemObject> {
+        match self {
+            Symptom::Waits(wait) => wait.sidecar.as_deref(),
+            Symptom::Fails(streak) => streak.sidecar.as_deref(),
+        }
+    }
+}
+
+impl SuspectPod {
+    /// `None` for a pod without symptoms. `before` is the result for the previous state of the pod.
+    pub fn of(pod: &Pod, before: Option<SuspectPod>, patience: Patience) -> Option<SuspectPod> {
+        let before = before.filter(|before| before.uid == pod.uid());
+        let (earlier_wait, earlier_streaks) = before.map(|before| (before.wait, before.streaks)).unwrap_or_default();
+        let wait = Wait::of(pod, earlier_wait.as_ref());
+        let streaks: Vec<Streak> = all_containers(pod)
+            .filter_map(|(spec, status)| Streak::of(pod, spec, status, &earlier_streaks, patience))
+            .collect();
+        (wait.is_some() || !streaks.is_empty()).then(|| SuspectPod {
+            uid: pod.uid().to_owned(),
+            owner: ProblemObject::controller_of(pod.meta()).unwrap_or_else(|| ProblemObject::of(Kind::Pod, pod.meta())),
+            node: pod.node_name().unwrap_or_default().to_owned(),
+            created_ms: pod.meta().creation_timestamp.map_or(0, |time| time.unix_ms()),
+            wait,
+            streaks,
+        })
+    }
+
+    /// Replaces times that cannot be used, and drops the streaks that are over. Returns whether symptoms are left.
+    pub fn refresh(&mut self, timers: Timers) -> bool {
+        if let Some(wait) = &mut self.wait {
+            wait.refresh(timers);
+        }
+        self.streaks.retain_mut(|streak| streak.refresh(timers));
+        self.wait.is_some() || !self.streaks.is_empty()
+    }
+
+    pub fn symptoms(&self) -> impl Iterator<Item = Symptom<'_>> {
+        self.streaks.iter().map(Symptom::Fails).chain(self.wait.iter().map(Symptom::Waits))
+    }
+}
+
+/// The helpers with their statuses.
+fn helpers(pod: &Pod) -> impl Iterator<Item = (&Container, &ContainerStatus)> {
+    let statuses = pod.status().init_container_statuses.iter();
+    statuses.filter_map(|status| Some((pod.spec().helper(&status.name)?.container.as_ref()?, status)))
+}
+
+fn all_containers(pod: &Pod) -> impl Iterator<Item = (&Container, &ContainerStatus)> {
+    pod_stage::containers(pod).chain(helpers(pod))
+}
+
+/// The Sidecar or ClusterSidecar that has added this container.
+fn sidecar_of(pod: &Pod, container: &str) -> Option<Box<ProblemObject>> {
+    let (kind, name) = pod.spec().helper(container)?.source.split_once('/')?;
+    let namespace = if kind == Kind::Sidecar.name() { pod.namespace() } else { "" };
+    Some(Box::new(ProblemObject { kind: kind.to_owned(), namespace: namespace.to_owned(), name: name.to_owned() }))
+}
+
+/// The reason and the message of a container that waits. Both are empty for any other container.
+fn waiting(status: &ContainerStatus) -> (&str, &str) {
+    let waiting = status.state.as_ref().and_then(|state| state.waiting.as_ref());
+    waiting.map_or(("", ""), |waiting| (&waiting.reason, &waiting.message))
+}
+
+/// Whether a container is unready although it is its turn. The others wait for an init container or a helper.
+fn is_behind(pod: &Pod, status: &ContainerStatus) -> bool {
+    let awaits_turn = waiting(status).0 == minipod_proto::helpers::POD_INITIALIZING;
+    !status.ready && !awaits_turn && (!is_ready(pod) || pod.spec().helper(&status.name).is_some())
+}

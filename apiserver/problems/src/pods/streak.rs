@@ -1,0 +1,150 @@
+//! Follows the failures of one container. A *streak* is a row of failures without a long good run between them.
+
+use minipod_clock::Timers;
+use minipod_decisions::{
+    pod_stage::{crash, ends, is_init, started_at},
+    pods::is_active,
+};
+use minipod_proto::{
+    Kind, Resource,
+    v1::{Container, ContainerStateTerminated, ContainerStatus, Pod},
+};
+
+use super::{sidecar_of, waiting};
+use crate::{Patience, ProblemKind, ProblemObject};
+
+/// A streak ends after a good run of three times the length of the last bad one, within these limits in seconds.
+const CALM_S: (i64, i64) = (300, 3_600);
+/// A node's delay before the second restart, and its longest delay. The delay doubles with each failure in a row.
+const DELAY_MS: (i64, i64) = (10_000, 300_000);
+/// The fewest failures of a container that keeps crashing.
+const LOOP_FAILURES: i64 = 3;
+/// The same in a Job. It is above the default `backoffLimit`, so that such a Job has only the problem `JobFailed`.
+const JOB_LOOP_FAILURES: i64 = 8;
+
+/// The failures of a container. The times are those of its node's clock.
+#[derive(Clone)]
+pub(crate) struct Streak {
+    pub container: String,
+    pub sidecar: Option<Box<ProblemObject>>,
+    pub since_ms: i64,
+    last_ms: i64,
+    failures: i64,
+    /// Whether the last failure was a kill for memory.
+    pub is_out_of_memory: bool,
+    is_of_job: bool,
+    /// The start of the present run. `None` while the container waits for its restart.
+    calm_since_ms: Option<i64>,
+    /// The length of a run that ends the streak.
+    calm_ms: i64,
+}
+
+impl Streak {
+    /// `None` if the container has not failed, or if its failures no longer matter.
+    pub fn of(
+        pod: &Pod,
+        spec: &Container,
+        status: &ContainerStatus,
+        earlier: &[Streak],
+        patience: Patience,
+    ) -> Option<Streak> {
+        let (exits, end) = crash(pod, spec, status).filter(|_| is_active(pod))?;
+        let may_finish = is_init(pod, spec) || !(spec.is_sidecar() || restarts_always(pod));
+        if may_finish && ends(status).next().is_some_and(|newest| newest.exit_code == 0) {
+            return None;
+        }
+        let last_ms = end.finished_at?.unix_ms();
+        let run_ms = end.started_at.map_or(0, |start| last_ms.saturating_sub(start.unix_ms()).max(0));
+        let (mut failures, mut since_ms) = from_status(pod, status, (exits, end), last_ms - run_ms);
+        // After a long run the node has no delay. A pause before the restart then comes from a reboot or a pull.
+        if failures == 1 || run_ms >= 2 * DELAY_MS.1 {
+            (failures, since_ms) = (1, last_ms);
+        }
+        let earlier = earlier.iter().find(|earlier| earlier.container == status.name);
+        // A night in which the machine was off ends a streak too.
+        let goes_on = |earlier: &&Streak| last_ms.saturating_sub(earlier.last_ms) <= earlier.calm_ms + 2 * DELAY_MS.1;
+        if let Some(earlier) = earlier.filter(goes_on) {
+            failures = failures.max(earlier.failures + i64::from(earlier.last_ms != last_ms));
+            since_ms = since_ms.min(earlier.since_ms);
+        }
+        let is_down = matches!(waiting(status).0, "CrashLoopBackOff" | "RunContainerError");
+        Some(Streak {
+            container: status.name.clone(),
+            sidecar: sidecar_of(pod, &status.name),
+            since_ms,
+            last_ms,
+            failures,
+            is_out_of_memory: end.reason == "OOMKilled",
+            is_of_job: pod.meta().controller().is_some_and(|owner| owner.kind == Kind::Job.name()),
+            calm_since_ms: (!is_down).then(|| started_at(status).map_or(last_ms, |start| start.unix_ms().max(last_ms))),
+            calm_ms: run_ms.saturating_mul(3).clamp(patience.ms(CALM_S.0), patience.ms(CALM_S.1)),
+        })
+    }
+
+    /// Returns whether the streak goes on.
+    pub fn refresh(&mut self, timers: Timers) -> bool {
+        if self.calm_since_ms.is_some_and(|since_ms| timers.is_ahead(since_ms)) {
+            self.calm_since_ms = Some(timers.now_ms);
+        }
+        self.end_ms().is_none_or(|end_ms| timers.now_ms < end_ms)
+    }
+
+    /// The time at which the streak ends, unless the container fails again.
+    pub fn end_ms(&self) -> Option<i64> {
+        self.calm_since_ms.map(|since_ms| since_ms.saturating_add(self.calm_ms))
+    }
+
+    /// Whether the container has failed often enough, and for long enough since `earliest_ms`. Only a new failure makes
+    /// a streak longer, so an app that fails until its database is up does not count.
+    pub fn is_loop(&self, earliest_ms: i64, patience: Patience) -> bool {
+        let length_ms = self.last_ms.saturating_sub(self.since_ms.max(earliest_ms));
+        self.failures >= if self.is_of_job { JOB_LOOP_FAILURES } else { LOOP_FAILURES }
+            && length_ms >= patience.ms(ProblemKind::PodCrashing.lasts_s())
+    }
+
+    /// Whether the last failure is a problem by itself. A Job tries again, and has its own verdict.
+    pub fn is_grave(&self) -> bool {
+        self.is_out_of_memory && !self.is_of_job
+    }
+}
+
+pub(super) fn restarts_always(pod: &Pod) -> bool {
+    pod.spec().restart_policy() == minipod_proto::RestartPolicy::Always
+}
+
+/// The number of failures in a row and the time of the first one, as far as one status shows them. The restart count
+/// does not, because it includes all restarts of the past. But the node's delay does.
+fn from_status(
+    pod: &Pod,
+    status: &ContainerStatus,
+    (exits, end): (i64, &ContainerStateTerminated),
+    run_start_ms: i64,
+) -> (i64, i64) {
+    if end.reason == "StartError" {
+        // Such a container shows no delay, and its pod has not been ready in between.
+        let unready_since = pod.condition("Ready").filter(|ready| ready.status == "False");
+        let since = unready_since.and_then(|ready| ready.last_transition_time);
+        return (exits, since.map_or(run_start_ms, |time| time.unix_ms()));
+    }
+    // The first restart has no delay. A much longer pause than the longest delay has another cause, such as a reboot.
+    let delay_ms = delay_ms(status).filter(|delay_ms| (DELAY_MS.0..2 * DELAY_MS.1).contains(delay_ms));
+    let in_a_row = match delay_ms {
+        Some(delay_ms) if delay_ms >= DELAY_MS.1 => exits,
+        Some(delay_ms) => exits.min(2 + i64::from((delay_ms / DELAY_MS.0).ilog2())),
+        None => 1,
+    };
+    // Earlier restarts may be those of the past, so at most five doubled delays count.
+    let earlier_delays_ms = DELAY_MS.0 * ((1 << (in_a_row - 2).clamp(0, 5)) - 1);
+    (in_a_row, run_start_ms.saturating_sub(earlier_delays_ms))
+}
+
+/// The delay of the last restart.
+fn delay_ms(status: &ContainerStatus) -> Option<i64> {
+    if let Some(rest) = waiting(status).1.strip_prefix("back-off ") {
+        return rest.split_once("s ")?.0.parse::<i64>().ok()?.checked_mul(1_000);
+    }
+    let start = started_at(status).or_else(|| status.state.as_ref()?.terminated.as_ref()?.started_at)?;
+    let previous_end = status.last_state.as_ref()?.terminated.as_ref()?.finished_at?;
+    // Stored times may be rounded to seconds.
+    Some(start.unix_ms().saturating_sub(previous_end.unix_ms()).saturating_add(1_000))
+}

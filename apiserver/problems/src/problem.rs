@@ -1,0 +1,192 @@
+//! A problem, its object and its identity.
+
+use std::{collections::BTreeMap, fmt};
+
+use minipod_api_types::{ClusterView, SharedObject};
+use minipod_identity::rbac::shell_quote;
+use minipod_proto::{
+    Kind,
+    v1::{self, ObjectMeta, Time},
+};
+
+use crate::{ProblemKind, Severity};
+
+/// The longest cause, in characters. A message for a phone has room for several such causes.
+const MAX_CAUSE_CHARS: usize = 400;
+
+/// The thing that has a problem.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub struct ProblemObject {
+    /// The kind of an object, such as `Deployment`, or a part of the cluster, such as `Store`.
+    pub kind: String,
+    /// Empty for a thing of the whole cluster.
+    pub namespace: String,
+    /// Empty for a part that the cluster has only once.
+    pub name: String,
+}
+
+impl ProblemObject {
+    /// A stored object.
+    #[must_use]
+    pub fn of(kind: Kind, meta: &ObjectMeta) -> ProblemObject {
+        ProblemObject { kind: kind.name().to_owned(), namespace: meta.namespace.clone(), name: meta.name.clone() }
+    }
+
+    /// A thing without a namespace.
+    #[must_use]
+    pub fn of_cluster(kind: &str, name: &str) -> ProblemObject {
+        ProblemObject { kind: kind.to_owned(), namespace: String::new(), name: name.to_owned() }
+    }
+
+    /// The controller of an object. Users write owner references, so one with an impossible kind or name is none.
+    pub(crate) fn controller_of(meta: &ObjectMeta) -> Option<ProblemObject> {
+        let owner = meta.controller()?;
+        let is_kind =
+            (1..=63).contains(&owner.kind.len()) && owner.kind.bytes().all(|byte| byte.is_ascii_alphanumeric());
+        let is_name = (1..=253).contains(&owner.name.len()) && owner.name.bytes().all(|byte| byte.is_ascii_graphic());
+        let (kind, namespace, name) = (owner.kind.clone(), meta.namespace.clone(), owner.name.clone());
+        (is_kind && is_name).then_some(ProblemObject { kind, namespace, name })
+    }
+
+    /// The Deployment of this ReplicaSet, or the CronJob of this Job. `meta` is the metadata of `self`.
+    pub(crate) fn parent(&self, meta: &ObjectMeta) -> Option<ProblemObject> {
+        let pairs = [(Kind::ReplicaSet, Kind::Deployment), (Kind::Job, Kind::CronJob)];
+        let (_, wanted) = pairs.into_iter().find(|(child, _)| child.name() == self.kind)?;
+        ProblemObject::controller_of(meta).filter(|owner| owner.kind == wanted.name())
+    }
+
+    /// The stored object. `None` for a custom resource, and for a thing that is no object.
+    pub(crate) fn get(&self, view: &dyn ClusterView) -> Option<SharedObject> {
+        view.get(Kind::from_name(&self.kind)?, &self.key())
+    }
+
+    /// `namespace/name` or `name`.
+    pub(crate) fn key(&self) -> String {
+        if self.namespace.is_empty() { self.name.clone() } else { format!("{}/{}", self.namespace, self.name) }
+    }
+
+    /// The command `minictl VERB KIND/NAME`, with the namespace.
+    pub(crate) fn command(&self, verb: &str) -> String {
+        minictl(&[verb, &format!("{}/{}", self.kind.to_lowercase(), self.name)], &self.namespace)
+    }
+}
+
+impl fmt::Display for ProblemObject {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(format!("{} {}", self.kind.to_lowercase(), self.key()).trim_end())
+    }
+}
+
+/// Stays the same while the same trouble lasts, and is equal on all API servers. Its text is
+/// `KIND/OBJECT_KIND/NAMESPACE/NAME`.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub struct ProblemId {
+    /// The thing that has the problem.
+    pub object: ProblemObject,
+    /// The kind of the problem.
+    pub kind: ProblemKind,
+}
+
+impl ProblemId {
+    /// Reads the text of an identity. `None` for another text, such as one with a kind of a later release.
+    #[must_use]
+    pub fn parse(text: &str) -> Option<ProblemId> {
+        let mut parts = text.splitn(4, '/').map(str::to_owned);
+        let kind = ProblemKind::from_name(&parts.next()?)?;
+        Some(ProblemId {
+            object: ProblemObject { kind: parts.next()?, namespace: parts.next()?, name: parts.next()? },
+            kind,
+        })
+    }
+}
+
+impl fmt::Display for ProblemId {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let ProblemObject { kind, namespace, name } = &self.object;
+        write!(f, "{}/{kind}/{namespace}/{name}", self.kind.name())
+    }
+}
+
+/// One problem.
+#[derive(Debug, Clone, PartialEq)]
+pub struct Problem {
+    /// The kind and the object.
+    pub id: ProblemId,
+    /// It can change while the problem lasts.
+    pub severity: Severity,
+    /// The start of the bad state. It never lies in the future.
+    pub since: Time,
+    /// One sentence on one line, in lower case and without a full stop. It has no output of a container.
+    pub cause: String,
+    /// The command that helps, quoted for a shell.
+    pub command: String,
+    /// The number of pods or other objects that the problem stands for.
+    pub count: u32,
+    /// For a problem of the whole cluster, the number of pods that suffer from it in each namespace.
+    pub affected_pods: BTreeMap<String, u32>,
+    /// The pod whose log may show the cause, or empty.
+    pub pod: String,
+    /// The container of that log, or empty.
+    pub container: String,
+}
+
+impl Problem {
+    /// A problem with the kind's usual severity, for [`Look::report`](crate::look::Look::report), which sets `since`.
+    pub(crate) fn new(kind: ProblemKind, object: ProblemObject, cause: &str, command: String) -> Problem {
+        Problem {
+            id: ProblemId { object, kind },
+            severity: kind.severity(),
+            since: Time::default(),
+            cause: one_line(cause),
+            command,
+            count: 1,
+            affected_pods: BTreeMap::new(),
+            pod: String::new(),
+            container: String::new(),
+        }
+    }
+
+    /// The problem as the API shows it.
+    #[must_use]
+    pub fn to_message(&self) -> v1::Problem {
+        let ProblemId { object, kind } = &self.id;
+        v1::Problem {
+            id: self.id.to_string(),
+            kind: kind.name().to_owned(),
+            severity: self.severity.name().to_owned(),
+            object_kind: object.kind.clone(),
+            namespace: object.namespace.clone(),
+            name: object.name.clone(),
+            since: Some(self.since),
+            cause: self.cause.clone(),
+            command: self.command.clone(),
+            count: self.count,
+            affected_pods: self.affected_pods.clone(),
+            pod: self.pod.clone(),
+            container: self.container.clone(),
+        }
+    }
+}
+
+/// A command line of `minictl`, with `-n` unless the namespace is empty. A shell takes each word as it is.
+pub(crate) fn minictl(words: &[&str], namespace: &str) -> String {
+    let flag = ["-n", namespace].into_iter().filter(|_| !namespace.is_empty());
+    let words: Vec<_> = ["minictl"].into_iter().chain(words.iter().copied()).chain(flag).map(shell_quote).collect();
+    words.join(" ")
+}
+
+/// `1 pod` or `3 pods`.
+pub(crate) fn counted(count: usize, noun: &str) -> String {
+    format!("{count} {noun}{}", if count == 1 { "" } else { "s" })
+}
+
+/// Causes quote the messages of statuses, which may have several lines and any length.
+pub(crate) fn one_line(text: &str) -> String {
+    let words = text.split(|letter: char| letter.is_whitespace() || letter.is_control());
+    let mut letters =
+        words.filter(|word| !word.is_empty()).flat_map(|word| [' '].into_iter().chain(word.chars())).skip(1);
+    let mut line: String = letters.by_ref().take(MAX_CAUSE_CHARS - 1).collect();
+    line.extend(letters.next().map(|_| '…'));
+    line.truncate(line.trim_end_matches(['.', ':', ' ']).len());
+    line
+}

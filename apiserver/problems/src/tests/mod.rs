@@ -1,0 +1,156 @@
+//! Plays the stories in `testdata`. `story.rs` describes their lines.
+
+mod story;
+
+use std::{
+    cell::Cell,
+    collections::BTreeSet,
+    panic::{AssertUnwindSafe, catch_unwind},
+};
+
+use minipod_api_types::{ClusterView, SharedObject};
+use minipod_proto::{Kind, selector::LabelSelector};
+use story::Story;
+
+use crate::{Problem, ProblemId, ProblemKind, ProblemObject, problem::minictl};
+
+/// Plays each paragraph with a new cluster, and `last_line` after it. Returns the kinds that were listed.
+fn play(stories: &str, last_line: &str) -> BTreeSet<ProblemKind> {
+    let (mut kinds, mut failed) = (BTreeSet::new(), Vec::new());
+    for text in stories.split("\n\n") {
+        let mut story = Story::new();
+        let mut lines = text.lines().filter(|line| !line.starts_with('#')).chain([last_line]).enumerate();
+        let wrong = lines.find(|(_, line)| catch_unwind(AssertUnwindSafe(|| story.play(line))).is_err());
+        failed.extend(
+            wrong.map(|(index, line)| format!("{}, step {}: {line}", text.lines().next().unwrap_or(""), index + 1)),
+        );
+        kinds.extend(story.seen_kinds);
+    }
+    assert!(failed.is_empty(), "{failed:#?}");
+    kinds
+}
+
+#[test]
+fn each_kind_begins_in_time_with_its_cause_and_ends() {
+    let files = [
+        include_str!("../../testdata/nodes.txt"),
+        include_str!("../../testdata/pods.txt"),
+        include_str!("../../testdata/workloads.txt"),
+    ];
+    let listed = play(&files.join("\n"), "+0s");
+    let own = ProblemKind::ALL.iter().take_while(|kind| **kind <= ProblemKind::JobFailed);
+    assert_eq!(own.filter(|kind| !listed.contains(kind)).collect::<Vec<_>>(), [&ProblemKind::NodeLost; 0]);
+}
+
+#[test]
+fn a_healthy_cluster_has_no_problem() {
+    play(include_str!("../../testdata/healthy.txt"), "+2h; news 0");
+}
+
+/// Counts the pods that the rules read.
+struct CountingView<'a>(&'a dyn ClusterView, Cell<usize>);
+
+impl CountingView<'_> {
+    fn count(&self, objects: Vec<SharedObject>) -> Vec<SharedObject> {
+        self.1.set(self.1.get() + objects.iter().filter(|object| object.as_pod().is_some()).count());
+        objects
+    }
+}
+
+impl ClusterView for CountingView<'_> {
+    fn get(&self, kind: Kind, key: &str) -> Option<SharedObject> {
+        self.count(Vec::from_iter(self.0.get(kind, key))).pop()
+    }
+
+    fn select(&self, kind: Kind, namespace: &str, labels: &LabelSelector) -> Vec<SharedObject> {
+        self.count(self.0.select(kind, namespace, labels))
+    }
+
+    fn dependents(&self, uid: &str) -> Vec<SharedObject> {
+        self.count(self.0.dependents(uid))
+    }
+
+    fn obeys_owners(&self, _: &str) -> bool {
+        true
+    }
+}
+
+#[test]
+fn a_thousand_crashing_pods_are_one_problem_and_a_look_reads_one_of_them() {
+    let mut story = Story::new();
+    story.play("app deployment web 1000; +1h");
+    let end = "{exitCode: 3, reason: Error, startedAt: NOW, finishedAt: NOW}";
+    let state = "{waiting: {reason: CrashLoopBackOff, message: back-off 300s restarting}}";
+    let status = format!("{{name: app, restartCount: 9, state: {state}, lastState: {{terminated: {end}}}}}");
+    for number in 0..1_000 {
+        story.step(&format!("pod web-{number} deployment/web -"));
+        story.step(&format!(
+            "put pod web-{number} {{spec: {{nodeName: a}}, status: {{containerStatuses: [{status}]}}}}"
+        ));
+    }
+    story.play("leader");
+    story.play("= PodCrashing deployment shop/web critical x1000: container app has exited with code 3");
+    let view = CountingView(&story.objects, Cell::new(0));
+    story.tracker.look(&view, &story.facts, story.timers);
+    assert_eq!(view.1.get(), 1);
+}
+
+#[test]
+fn a_cluster_at_rest_asks_for_no_look() {
+    let mut story = Story::new();
+    story.play(
+        "app deployment web 1; pod web-1 deployment/web a; crashes web-1 6 1s Error; +160s; ready web-1; +1h; news 2",
+    );
+    assert_eq!(story.report, crate::ProblemReport { is_settled: true, ..Default::default() });
+}
+
+#[test]
+fn a_problem_keeps_its_start_and_a_new_leader_finds_nearly_the_same() {
+    let mut story = Story::new();
+    let start_ms = story.timers.now_ms;
+    story.play("app deployment web 1; pod web-1 deployment/web a; crashes web-1 6 1s Error");
+    assert_eq!(story.report.problems[0].since.unix_ms(), start_ms + 1_000);
+    story.play("leader");
+    assert!(story.report.problems[0].since.unix_ms().abs_diff(start_ms) < 10_000);
+    let since = story.report.problems[0].since;
+    story.play("rm pod web-1; pod web-2 deployment/web b; +1m; crashes web-2 2 1s Error");
+    assert_eq!(story.report.problems[0].since, since);
+}
+
+#[test]
+fn a_new_tracker_names_the_states_whose_age_it_cannot_tell() {
+    let mut story = Story::new();
+    story.play("app deployment old 1; node a silent; +1m; leader; +1s; app deployment new 1");
+    let unproven: Vec<String> = story.report.unproven.iter().map(ProblemId::to_string).collect();
+    assert_eq!(unproven, ["NoReadyPod/Deployment/shop/old"]);
+}
+
+#[test]
+fn a_lost_node_counts_its_pods_by_namespace() {
+    let mut story = Story::new();
+    story.play(
+        "pod one - a; pod two - a; pod bank/three - a; ready one; ready two; ready bank/three; node a silent; +3m",
+    );
+    let message = story.report.problems[0].to_message();
+    assert_eq!(message.affected_pods, [("bank".to_owned(), 1), ("shop".to_owned(), 2)].into());
+    assert_eq!((message.id.as_str(), message.count), ("NodeLost/Node//a", 3));
+    assert_eq!(ProblemId::parse(&message.id).as_ref(), Some(&story.report.problems[0].id));
+}
+
+#[test]
+fn texts_of_users_stay_one_short_line_and_one_word() {
+    let cause = |text: &str| {
+        Problem::new(ProblemKind::NodeLost, ProblemObject::of_cluster("Node", "a"), text, String::new()).cause
+    };
+    assert_eq!(cause(" one\n\ttwo\u{1b}[31m: ."), "one two [31m");
+    assert_eq!(cause(&"ö".repeat(5_000)), "ö".repeat(399) + "…");
+    assert_eq!(minictl(&["why", "job/$(reboot)'"], "shop"), r"minictl why 'job/$(reboot)'\''' -n shop");
+}
+
+#[test]
+fn the_reference_has_a_row_for_each_kind() {
+    let page = include_str!("../../../../docs/reference/problems.md");
+    let missing: Vec<_> =
+        ProblemKind::ALL.iter().filter(|kind| !page.contains(&format!("| `{}` |", kind.name()))).collect();
+    assert!(missing.is_empty(), "{missing:?}");
+}

@@ -1,0 +1,370 @@
+//! A cluster in memory and in virtual time, which a test changes with lines of text. Objects are in the namespace `shop`
+//! unless their name has another one.
+//!
+//! | line | effect |
+//! |---|---|
+//! | `put KIND NAME YAML` | creates or changes an object; `NOW` is the present time |
+//! | `cond KIND NAME TYPE=STATUS REASON MESSAGE` | sets a condition |
+//! | `event KIND NAME REASON MESSAGE`, `rm KIND NAME` | records an event, removes an object |
+//! | `node NAME ready\|silent\|off` | sets the state of a node and of its pods |
+//! | `app KIND NAME REPLICAS` | creates a workload whose status counts its pods |
+//! | `pod NAME OWNER NODE` | creates a pod; `-` is no owner or no node |
+//! | `runs POD`, `ready POD`, `waits POD REASON MESSAGE`, `exits POD CODE REASON`, `fails POD REASON` | changes a pod |
+//! | `crashes POD TIMES RUN REASON` | lets a pod fail after each run, with the delays of a node |
+//! | `+TIME`, `off TIME`, `leader` | lets time pass, restarts the API server after a pause, changes the leader |
+//! | `skew SECONDS`, `scheduler gone\|back` | shifts the times that objects get, sets a fact |
+//! | `= PROBLEM // PROBLEM` | expects problems, each as pieces of its text between `…` |
+//! | `news N` | expects so many beginnings and ends so far |
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use minipod_clock::Timers;
+use minipod_decisions::fake::Objects;
+use minipod_proto::{
+    Kind, duration, manifest,
+    v1::{Container, Object, PodHelper, Time},
+};
+use serde_json::{Value as Json, json};
+
+use crate::{ClusterFacts, Patience, Problem, ProblemId, ProblemKind, ProblemReport, ProblemTracker};
+
+/// Each termination message has this text, and no problem may.
+const SECRET: &str = "hunter2";
+
+pub(super) struct Story {
+    json: BTreeMap<(Kind, String), Json>,
+    pub objects: Objects,
+    pub facts: ClusterFacts,
+    pub timers: Timers,
+    skew_s: i64,
+    pub tracker: ProblemTracker,
+    pub report: ProblemReport,
+    /// The problems whose beginning a receiver of alarms has heard of.
+    open: BTreeSet<ProblemId>,
+    news: Vec<String>,
+    pub seen_kinds: BTreeSet<ProblemKind>,
+}
+
+fn key_of(kind: Kind, name: &str) -> (Kind, String) {
+    (kind, if kind.namespaced() && !name.contains('/') { format!("shop/{name}") } else { name.to_owned() })
+}
+
+fn kind_of(word: &str) -> Kind {
+    Kind::parse(word).unwrap_or_else(|| panic!("{word} is no kind"))
+}
+
+fn milliseconds(text: &str) -> i64 {
+    duration::parse(text).expect("a duration").as_millis() as i64
+}
+
+/// A merge patch of RFC 7386.
+fn merge(target: &mut Json, patch: Json) {
+    let Json::Object(fields) = patch else { return *target = patch };
+    for (name, value) in fields {
+        merge(&mut target[&name], value);
+        target.as_object_mut().expect("a map").retain(|_, value| !value.is_null());
+    }
+}
+
+fn text_of(problem: &Problem) -> String {
+    let Problem { id, severity, count, cause, command, .. } = problem;
+    format!("{} {} {} x{count}: {cause} > {command}", id.kind.name(), id.object, severity.name())
+}
+
+fn has_pieces(mut text: &str, pieces: &str) -> bool {
+    pieces.split('…').all(|piece| text.split_once(piece.trim()).map(|(_, rest)| text = rest).is_some())
+}
+
+impl Story {
+    /// A cluster with the ready nodes `a` and `b`, which has run for a day.
+    pub fn new() -> Story {
+        let mut story = Story {
+            json: BTreeMap::new(),
+            objects: Objects::default(),
+            facts: ClusterFacts::default(),
+            timers: Timers::steady(1_800_000_000_000),
+            skew_s: 0,
+            tracker: ProblemTracker::new(Patience::USUAL),
+            report: ProblemReport::default(),
+            open: BTreeSet::new(),
+            news: Vec::new(),
+            seen_kinds: BTreeSet::new(),
+        };
+        story.play("node a ready; node b ready; +1d");
+        story
+    }
+
+    /// Plays a line. Its steps are separated by `; `, and the tracker looks after each.
+    pub fn play(&mut self, line: &str) {
+        match line.strip_prefix('=') {
+            Some(expected) => self.expect(expected.trim()),
+            None => line.split("; ").for_each(|step| {
+                self.step(step);
+                self.count_pods();
+                self.look();
+            }),
+        }
+    }
+
+    /// Performs a step without a look.
+    pub fn step(&mut self, step: &str) {
+        let words: Vec<&str> = step.split(' ').collect();
+        let rest = |first: usize| words[first..].join(" ");
+        match words[..] {
+            ["put", kind, name, ..] => {
+                let yaml = rest(3).replace("NOW", &format!("\"{}\"", self.now()));
+                self.put(kind_of(kind), name, manifest::parse_value(&yaml).expect("YAML"));
+            }
+            ["cond", kind, name, state, reason, ..] => self.set_condition(kind_of(kind), name, state, reason, &rest(5)),
+            ["event", kind, name, reason, ..] => self.record_event(kind_of(kind), name, reason, &rest(4)),
+            ["rm", kind, name] => {
+                let key = key_of(kind_of(kind), name);
+                self.json.remove(&key).expect("an object");
+                self.objects.0.remove(&key);
+                self.tracker.note(key.0, &key.1, None);
+            }
+            ["node", name, state] => self.set_node(name, state),
+            ["app", kind, name, replicas] => self.create_app(kind_of(kind), name, replicas.parse().expect("a number")),
+            ["pod", name, owner, node] => self.create_pod(name, owner, node),
+            ["runs", pod] => self.start(pod, false),
+            ["ready", pod] => self.start(pod, true),
+            ["waits", pod, reason, ..] => {
+                self.set_container(pod, json!({"waiting": {"reason": reason, "message": rest(3)}}), false);
+            }
+            ["exits", pod, code, reason] => self.exit(pod, code.parse().expect("a number"), reason),
+            ["fails", pod, reason] => {
+                self.put(Kind::Pod, pod, json!({"status": {"phase": "Failed", "reason": reason}}))
+            }
+            ["crashes", pod, times, run, reason] => self.crash(pod, times.parse().expect("a number"), run, reason),
+            ["off", time] => {
+                self.timers = self.timers.after(0, self.timers.now_ms + milliseconds(time));
+                self.tracker = self.new_tracker();
+            }
+            ["leader"] => self.tracker = self.new_tracker(),
+            ["skew", seconds] => self.skew_s = seconds.parse().expect("a number"),
+            ["scheduler", state] => self.facts.has_scheduler = Some(state == "back"),
+            ["news", count] => assert_eq!(self.news.len().to_string(), count, "{:#?}", self.news),
+            [time] if time.starts_with('+') => self.pass(milliseconds(&time[1..])),
+            _ => panic!("unknown step {step:?}"),
+        }
+    }
+
+    fn now(&self) -> Time {
+        Time::from_unix_ms(self.timers.now_ms).plus_seconds(self.skew_s)
+    }
+
+    /// Looks only at the times that the tracker has asked for.
+    fn pass(&mut self, ms: i64) {
+        let end_ms = self.timers.now_ms + ms;
+        while let Some(due_ms) = self.report.look_again_at.map(|time| time.unix_ms()).filter(|due_ms| *due_ms <= end_ms)
+        {
+            assert!(due_ms > self.timers.now_ms, "the next look is not in the future");
+            self.timers.now_ms = due_ms;
+            self.look();
+        }
+        self.timers.now_ms = end_ms;
+        let before = self.report.clone();
+        self.look();
+        assert_eq!(
+            (&before.problems, &before.undecided),
+            (&self.report.problems, &self.report.undecided),
+            "a missed look"
+        );
+    }
+
+    fn new_tracker(&self) -> ProblemTracker {
+        let mut tracker = ProblemTracker::new(Patience::USUAL);
+        self.objects.0.iter().for_each(|((kind, key), object)| tracker.note(*kind, key, Some(object)));
+        tracker
+    }
+
+    pub fn look(&mut self) {
+        self.report = self.tracker.look(&self.objects, &self.facts, self.timers);
+        let ProblemReport { problems, undecided, is_settled, .. } = &self.report;
+        for problem in problems {
+            assert!(!format!("{problem:?}").contains(SECRET), "{problem:?}");
+            assert!(problem.since.unix_ms() <= self.timers.now_ms, "{problem:?}");
+            self.seen_kinds.insert(problem.id.kind);
+            self.news.extend(self.open.insert(problem.id.clone()).then(|| text_of(problem)));
+        }
+        let lasts =
+            |id: &ProblemId| !is_settled || undecided.contains(id) || problems.iter().any(|found| found.id == *id);
+        self.news.extend(self.open.extract_if(.., |id| !lasts(id)).map(|id| format!("end of {id}")));
+    }
+
+    fn expect(&self, expected: &str) {
+        let found: Vec<String> = self.report.problems.iter().map(text_of).collect();
+        let expected: Vec<&str> = expected.split(" // ").filter(|pieces| !pieces.is_empty()).collect();
+        let agrees =
+            found.len() == expected.len() && found.iter().zip(&expected).all(|(text, pieces)| has_pieces(text, pieces));
+        assert!(agrees, "found {found:#?}");
+        let other = self.new_tracker().look(&self.objects, &self.facts, self.timers);
+        for Problem { id, .. } in &self.report.problems {
+            let is_known = other.undecided.contains(id) || other.problems.iter().any(|problem| problem.id == *id);
+            assert!(is_known, "a new leader would end {id}: {other:#?}");
+        }
+    }
+
+    fn stored(&self, kind: Kind, name: &str) -> Json {
+        self.json.get(&key_of(kind, name)).cloned().unwrap_or_default()
+    }
+
+    fn put(&mut self, kind: Kind, name: &str, patch: Json) {
+        let (key, now) = (key_of(kind, name), self.now());
+        let json = self.json.entry(key.clone()).or_insert_with(|| {
+            let (namespace, name) = key.1.split_once('/').unwrap_or(("", &key.1));
+            let uid = format!("{kind}-{name}-{now}");
+            let metadata = json!({"namespace": namespace, "name": name, "uid": uid, "creationTimestamp": now});
+            json!({"apiVersion": kind.api_version(), "kind": kind.name(), "metadata": metadata})
+        });
+        merge(json, patch);
+        let mut object = Object::from_json(kind, json.clone()).unwrap_or_else(|error| panic!("{error}: {json}"));
+        // JSON has no field for helpers, so an annotation names the Sidecar of the helper `logs`.
+        if let (Some(source), Some(pod)) = (object.meta().annotations.get("helper").cloned(), object.as_pod_mut()) {
+            let container = Some(Container { name: "logs".to_owned(), ..Container::default() });
+            pod.spec_mut().helpers.push(PodHelper { source, container, ..PodHelper::default() });
+        }
+        self.tracker.note(kind, &key.1, Some(&object));
+        self.objects.0.insert(key, object.into());
+    }
+
+    fn set_condition(&mut self, kind: Kind, name: &str, state: &str, reason: &str, message: &str) {
+        let (condition, status) = state.split_once('=').expect("TYPE=STATUS");
+        let mut conditions = minipod_decisions::Conditions::of(&self.stored(kind, name)["status"], self.now(), None);
+        conditions.set(condition, status, reason, message);
+        self.put(kind, name, json!({"status": {"conditions": conditions.into_json()}}));
+    }
+
+    fn record_event(&mut self, kind: Kind, name: &str, reason: &str, message: &str) {
+        let object = json!({"kind": kind.name(), "name": name, "uid": self.stored(kind, name)["metadata"]["uid"]});
+        let first = json!(self.stored(Kind::Event, name).get("firstTimestamp").unwrap_or(&json!(self.now())));
+        let times = json!({"firstTimestamp": first, "lastTimestamp": self.now()});
+        let mut event = json!({"involvedObject": object, "reason": reason, "message": message});
+        merge(&mut event, times);
+        self.put(Kind::Event, name, event);
+    }
+
+    fn pods_where(&self, is_wanted: impl Fn(&Json) -> bool) -> Vec<String> {
+        let pods = self.json.iter().filter(|((kind, _), pod)| *kind == Kind::Pod && is_wanted(pod));
+        pods.map(|((_, key), _)| key.clone()).collect()
+    }
+
+    fn set_node(&mut self, name: &str, state: &str) {
+        let (ready, reason, of_pods, message) = match state {
+            "ready" => ("Ready=True", "AgentReady", "", ""),
+            "off" => ("Ready=False", "NodeShutdown", "NodeShutdown", "the machine has shut down"),
+            _ => ("Ready=Unknown", "NodeSilent", "NodeNotReady", "the node has not been heard from"),
+        };
+        self.put(Kind::Node, name, json!({"metadata": {"labels": {"name": name}}}));
+        self.set_condition(Kind::Node, name, ready, reason, message);
+        for pod in self.pods_where(|pod| pod["spec"]["nodeName"] == name && !of_pods.is_empty()) {
+            let is_ready =
+                self.objects.0[&(Kind::Pod, pod.clone())].as_pod().is_some_and(|pod| pod.condition_true("Ready"));
+            if is_ready || state == "off" {
+                self.set_condition(Kind::Pod, &pod, "Ready=False", of_pods, "");
+            }
+        }
+    }
+
+    fn owned_by(&self, kind: Kind, name: &str) -> Json {
+        let uid = self.stored(kind, name)["metadata"]["uid"].as_str().map(str::to_owned).unwrap_or_default();
+        json!({"ownerReferences": [{"kind": kind.name(), "name": name, "uid": uid, "controller": true}]})
+    }
+
+    fn create_app(&mut self, kind: Kind, name: &str, replicas: i64) {
+        let mut app = json!({"spec": {"template": {"spec": {"containers": [{"name": "app", "image": "web:1"}]}}}});
+        match kind {
+            Kind::DaemonSet => app["status"]["desiredNumberScheduled"] = replicas.into(),
+            _ => app["spec"]["replicas"] = replicas.into(),
+        }
+        self.put(kind, name, app);
+        if kind == Kind::Deployment {
+            let set = json!({"metadata": self.owned_by(kind, name), "spec": {"replicas": replicas}});
+            self.put(Kind::ReplicaSet, &format!("{name}-rs"), set);
+        }
+    }
+
+    /// Writes the counts into the statuses of the workloads.
+    pub fn count_pods(&mut self) {
+        let kinds = [Kind::Deployment, Kind::StatefulSet, Kind::DaemonSet];
+        let apps: Vec<(Kind, String)> = self.json.keys().filter(|(kind, _)| kinds.contains(kind)).cloned().collect();
+        for (kind, key) in apps {
+            let name = key.split_once('/').map_or("", |(_, name)| name);
+            let pods = self.objects.0.values().filter_map(|object| object.as_pod().zip(object.meta().controller()));
+            let own = pods.filter(|(pod, owner)| owner.name.trim_end_matches("-rs") == name && !pod.is_terminal());
+            let ready: Vec<bool> =
+                own.filter(|(pod, _)| !pod.is_terminating()).map(|(pod, _)| pod.condition_true("Ready")).collect();
+            let counts = (ready.len(), ready.iter().filter(|is_ready| **is_ready).count());
+            let status = match kind {
+                Kind::DaemonSet => json!({"currentNumberScheduled": counts.0, "numberReady": counts.1}),
+                _ => json!({"replicas": counts.0, "readyReplicas": counts.1}),
+            };
+            self.put(kind, &key, json!({"status": status}));
+        }
+    }
+
+    fn create_pod(&mut self, name: &str, owner: &str, node: &str) {
+        let container = json!({"name": "app", "image": "web:1", "resources": {"limits": {"memory": "64Mi"}}});
+        let mut pod = json!({"spec": {"containers": [container]}, "status": {"phase": "Pending"}});
+        match owner.split_once('/').map(|(kind, owner)| (kind_of(kind), owner)) {
+            Some((Kind::Deployment, owner)) => {
+                pod["metadata"] = self.owned_by(Kind::ReplicaSet, &format!("{owner}-rs"))
+            }
+            Some((kind, owner)) => pod["metadata"] = self.owned_by(kind, owner),
+            None => {}
+        }
+        if owner.starts_with("job/") {
+            pod["spec"]["restartPolicy"] = "OnFailure".into();
+        }
+        self.put(Kind::Pod, name, pod);
+        if node != "-" {
+            self.put(Kind::Pod, name, json!({"spec": {"nodeName": node}}));
+            self.set_condition(Kind::Pod, name, "PodScheduled=True", "", "");
+            self.set_container(name, json!({"waiting": {"reason": "ContainerCreating"}}), false);
+        }
+    }
+
+    /// Gives the pod's container a new state. An end becomes its last state, and a start after that is a restart.
+    fn set_container(&mut self, pod: &str, state: Json, is_ready: bool) {
+        let mut status = self.stored(Kind::Pod, pod)["status"]["containerStatuses"][0].clone();
+        if status["state"]["terminated"].is_object() {
+            status["lastState"] = status["state"].clone();
+        }
+        let restarts =
+            state["running"].is_object() && !status["state"]["running"].is_object() && status["lastState"].is_object();
+        let count = status["restartCount"].as_i64().unwrap_or(0) + i64::from(restarts);
+        merge(&mut status, json!({"name": "app", "ready": is_ready, "restartCount": count, "state": null}));
+        status["state"] = state;
+        self.put(Kind::Pod, pod, json!({"status": {"containerStatuses": [status]}}));
+        self.set_condition(Kind::Pod, pod, if is_ready { "Ready=True" } else { "Ready=False" }, "", "");
+    }
+
+    fn started_at(&self, pod: &str) -> Json {
+        let state = &self.stored(Kind::Pod, pod)["status"]["containerStatuses"][0]["state"];
+        state["running"].get("startedAt").cloned().unwrap_or_else(|| json!(self.now()))
+    }
+
+    fn start(&mut self, pod: &str, is_ready: bool) {
+        self.put(Kind::Pod, pod, json!({"status": {"phase": "Running"}}));
+        self.set_container(pod, json!({"running": {"startedAt": self.started_at(pod)}}), is_ready);
+    }
+
+    fn exit(&mut self, pod: &str, code: i32, reason: &str) {
+        let (started, finished) = (self.started_at(pod), self.now());
+        let end = json!({"exitCode": code, "reason": reason, "message": SECRET, "startedAt": started, "finishedAt": finished});
+        self.set_container(pod, json!({"terminated": end}), false);
+    }
+
+    /// The pod waits for its next start at the end.
+    fn crash(&mut self, pod: &str, times: u32, run: &str, reason: &str) {
+        let code = if reason == "OOMKilled" { 137 } else { 3 };
+        let mut delay_s = 0;
+        for failure in 0..times {
+            self.play(&format!("+{delay_s}s; ready {pod}; +{run}; exits {pod} {code} {reason}"));
+            if failure > 0 && milliseconds(run) < 600_000 {
+                delay_s = (delay_s * 2).clamp(10, 300);
+                self.play(&format!("waits {pod} CrashLoopBackOff back-off {delay_s}s restarting failed container=app"));
+            }
+        }
+    }
+}

@@ -1,0 +1,146 @@
+//! Keeps the list of problems up to date. A look reads only the objects that may have a problem.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use minipod_api_types::ClusterView;
+use minipod_clock::Timers;
+use minipod_proto::{
+    Kind,
+    v1::{Object, Time, object},
+};
+
+use crate::{
+    ClusterFacts, Patience, Problem, ProblemId, cases, data,
+    findings::{self, Finding},
+    look::{Delay, Look, SETTLE_S, Sighting},
+    nodes,
+    pods::SuspectPod,
+    warnings::Warnings,
+};
+
+/// A new tracker needs at most this time to see the failures or the wait that the previous one has seen.
+const NEWCOMER_S: i64 = 900;
+
+/// The result of one look.
+#[derive(Debug, Clone, Default, PartialEq)]
+pub struct ProblemReport {
+    /// The critical problems come first, and within a severity the oldest.
+    pub problems: Vec<Problem>,
+    /// The states that have not lasted long enough, have only just gone, or that another problem hides. If such a
+    /// state was a problem before, perhaps at another API server, then that problem has not ended. The list is sorted.
+    pub undecided: Vec<ProblemId>,
+    /// The undecided states that were there at the tracker's first look, and whose start no object has. They may have
+    /// lasted for weeks.
+    pub unproven: Vec<ProblemId>,
+    /// False for some minutes after the start of the API server or a jump of its clock. Problems may be missing then.
+    pub is_settled: bool,
+    /// The time at which the list may change although no object and no fact does.
+    pub look_again_at: Option<Time>,
+}
+
+/// The objects that may have a problem, by their keys. A healthy cluster has almost none.
+#[derive(Default)]
+pub(crate) struct Suspects {
+    pub pods: BTreeMap<String, SuspectPod>,
+    pub nodes: BTreeSet<String>,
+    pub findings: BTreeMap<(Kind, String), Vec<Finding>>,
+    pub warnings: Warnings,
+}
+
+/// Derives the problems from the changes of a cluster.
+pub struct ProblemTracker {
+    patience: Patience,
+    suspects: Suspects,
+    sightings: BTreeMap<ProblemId, Sighting>,
+    first_look_ms: i64,
+}
+
+impl ProblemTracker {
+    /// A tracker that knows no object yet.
+    #[must_use]
+    pub fn new(patience: Patience) -> ProblemTracker {
+        ProblemTracker { patience, suspects: Suspects::default(), sightings: BTreeMap::new(), first_look_ms: i64::MAX }
+    }
+
+    /// Whether [`ProblemTracker::note`] needs the objects of this kind.
+    #[must_use]
+    pub fn notes(kind: Kind) -> bool {
+        matches!(kind, Kind::Pod | Kind::Node | Kind::Event) || findings::KINDS.contains(&kind)
+    }
+
+    /// Whether a change of an object of this kind calls for a new look.
+    #[must_use]
+    pub fn follows(kind: Kind) -> bool {
+        ProblemTracker::notes(kind) || kind == Kind::PersistentVolumeClaim || data::follows(kind)
+    }
+
+    /// Takes the newest state of an object; `None` if the object is gone. The caller may skip states in between.
+    pub fn note(&mut self, kind: Kind, key: &str, object: Option<&Object>) {
+        let Suspects { pods, nodes, findings, warnings } = &mut self.suspects;
+        match kind {
+            Kind::Pod => {
+                let before = pods.remove(key);
+                let suspect = object.and_then(|object| SuspectPod::of(object.as_pod()?, before, self.patience));
+                pods.extend(suspect.map(|suspect| (key.to_owned(), suspect)));
+            }
+            Kind::Node => {
+                nodes.remove(key);
+                nodes.extend(object.and_then(Object::as_node).is_some_and(nodes::is_suspect).then(|| key.to_owned()));
+            }
+            Kind::Event => {
+                if let Some(object::Kind::Event(event)) = object.and_then(|object| object.kind.as_ref()) {
+                    warnings.note(event);
+                }
+            }
+            _ if findings::KINDS.contains(&kind) => {
+                let key = (kind, key.to_owned());
+                findings.remove(&key);
+                let found = object.map(|object| findings::of(kind, object)).filter(|found| !found.is_empty());
+                findings.extend(found.map(|found| (key, found)));
+            }
+            _ => {}
+        }
+    }
+
+    /// Forgets the suspect objects that are gone. After missed changes, the caller notes all present objects next.
+    pub fn forget_missing(&mut self, exists: impl Fn(Kind, &str) -> bool) {
+        self.suspects.pods.retain(|key, _| exists(Kind::Pod, key));
+        self.suspects.nodes.retain(|key| exists(Kind::Node, key));
+        self.suspects.findings.retain(|(kind, key), _| exists(*kind, key));
+    }
+
+    /// Applies the rules.
+    pub fn look(&mut self, view: &dyn ClusterView, facts: &ClusterFacts, timers: Timers) -> ProblemReport {
+        let Suspects { pods, warnings, .. } = &mut self.suspects;
+        pods.retain(|_, pod| pod.refresh(timers));
+        warnings.forget_old(timers, |pod| pods.contains_key(&pod.key()));
+        self.first_look_ms = self.first_look_ms.min(timers.now_ms);
+
+        let (now, patience, before) = (Time::from_unix_ms(timers.now_ms), self.patience, &self.sightings);
+        let newcomer_until_ms = self.first_look_ms + patience.ms(NEWCOMER_S);
+        let (is_newcomer, found) = (timers.now_ms < newcomer_until_ms, BTreeMap::new());
+        let mut look = Look { view, facts, now, timers, patience, is_newcomer, before, found, next_ms: None };
+        cases::find(&self.suspects, view, &mut look);
+        data::find(&mut look);
+        look.linger();
+        if look.found.values().any(|found| !found.has_begun) {
+            look.has_come_ms(newcomer_until_ms);
+        }
+        let is_settled = look.has_come_ms(timers.steady_since_ms + patience.ms(SETTLE_S));
+        let look_again_at = look.next_ms.map(Time::from_unix_ms);
+        self.sightings = look.found;
+
+        let mut problems: Vec<Problem> = self.sightings.values().filter_map(|found| found.listed.clone()).collect();
+        problems.sort_by_key(|problem| (problem.severity, problem.since.unix_ms()));
+        let undecided = self.sightings.iter().filter(|(_, found)| found.listed.is_none()).map(|(id, _)| id.clone());
+        let undated = self.sightings.iter().filter(|(_, found)| found.delay == Delay::Undated && !found.has_begun);
+        let unproven = undated.filter(|(_, found)| found.since_ms <= self.first_look_ms).map(|(id, _)| id.clone());
+        ProblemReport {
+            problems,
+            undecided: undecided.collect(),
+            unproven: unproven.collect(),
+            is_settled,
+            look_again_at,
+        }
+    }
+}

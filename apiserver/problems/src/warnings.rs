@@ -1,0 +1,82 @@
+//! Remembers the events that explain a state. A StatefulSet does not say why it lacks a pod, and a pod does not say why
+//! its volume is missing.
+
+use std::collections::BTreeMap;
+
+use minipod_clock::Timers;
+use minipod_proto::{Resource, v1::Event};
+
+use crate::ProblemObject;
+
+/// The reason of a controller whose creation the API server has refused.
+const REFUSED: &str = "FailedCreate";
+/// The reasons of a node that cannot start or end a pod.
+const OF_NODES: [&str; 6] =
+    ["FailedMount", "FailedAttachVolume", "FailedCreatePodSandBox", "FailedSync", "FailedKillPod", "FailedUnmount"];
+/// A controller repeats a refused creation every 20 s, and a burst may push some of its events out. Tests cannot
+/// shorten that pause, so [`crate::Patience`] does not scale this time.
+const RECENT_MS: i64 = 120_000;
+
+/// The newest warning about an object.
+pub(crate) struct Warning {
+    pub object: ProblemObject,
+    pub message: String,
+    pub is_refusal: bool,
+    /// The first of the warnings that have followed each other closely.
+    pub since_ms: i64,
+    last_ms: i64,
+}
+
+impl Warning {
+    /// The time from which the warning is no longer recent.
+    pub fn end_ms(&self) -> i64 {
+        self.last_ms.saturating_add(RECENT_MS)
+    }
+}
+
+/// The warnings by the namespace of the event and the uid of its object. Users can write events, so an event says
+/// nothing about an object of another namespace.
+#[derive(Default)]
+pub(crate) struct Warnings(BTreeMap<(String, String), Warning>);
+
+impl Warnings {
+    pub fn note(&mut self, event: &Event) {
+        let is_refusal = event.reason == REFUSED;
+        let Some(involved) = event.involved_object.as_ref() else { return };
+        if !is_refusal && !OF_NODES.contains(&event.reason.as_str()) {
+            return;
+        }
+        let key = (event.namespace().to_owned(), involved.uid.clone());
+        let last_ms = minipod_columns::last_seen(event).map_or(0, |time| time.unix_ms());
+        // The API server counts equal events in one object for an hour, also across pauses.
+        let since_ms = match self.0.get(&key) {
+            Some(earlier) if earlier.last_ms > last_ms => return,
+            Some(earlier) if last_ms <= earlier.end_ms() => earlier.since_ms,
+            Some(_) => last_ms,
+            None => event.first_timestamp.map_or(last_ms, |time| time.unix_ms()),
+        };
+        let object =
+            ProblemObject { kind: involved.kind.clone(), namespace: key.0.clone(), name: involved.name.clone() };
+        let message = crate::problem::one_line(event.message.trim_start_matches("Error creating: "));
+        self.0.insert(key, Warning { object, message, is_refusal, since_ms, last_ms });
+    }
+
+    /// A warning stays while it can be counted again. That of a suspect pod outlives its event, because a node repeats
+    /// it ever more seldom.
+    pub fn forget_old(&mut self, timers: Timers, is_suspect: impl Fn(&ProblemObject) -> bool) {
+        const KEPT_MS: i64 = 3_600_000;
+        self.0.retain(|_, warning| match warning.is_refusal {
+            true => !timers.is_ahead(warning.last_ms) && timers.now_ms < warning.last_ms.saturating_add(KEPT_MS),
+            false => is_suspect(&warning.object),
+        });
+    }
+
+    pub fn message(&self, namespace: &str, uid: &str) -> Option<&str> {
+        self.0.get(&(namespace.to_owned(), uid.to_owned())).map(|warning| warning.message.as_str())
+    }
+
+    /// The refused creations, each with the uid of its workload.
+    pub fn refusals(&self) -> impl Iterator<Item = (&str, &Warning)> {
+        self.0.iter().filter(|(_, warning)| warning.is_refusal).map(|((_, uid), warning)| (uid.as_str(), warning))
+    }
+}
