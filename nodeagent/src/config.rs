@@ -16,6 +16,7 @@ use minipod_proto::{duration, encryption};
 use crate::image::gc;
 use crate::image::pull::{Address, DEFAULT_CERTS_DIR, Registries};
 use crate::kubelet_dirs::View;
+use crate::logs::kept::KeptLimits;
 use crate::node::pressure::eviction;
 use crate::node::pressure::thresholds::{Graces, Limits, thresholds};
 use crate::security::sysctls::Pattern;
@@ -203,6 +204,18 @@ pub struct Config {
     /// Number of log files that are kept of each run of a container, including the current one.
     #[arg(long, default_value_t = 5, value_parser = clap::value_parser!(u32).range(2..=100))]
     pub container_log_max_files: u32,
+    /// How long the node keeps the logs of a pod that is gone, such as 72h. 0s: the node keeps none.
+    #[arg(long = "kept-logs-time", value_name = "TIME", default_value = "24h", value_parser = duration::parse_ms)]
+    pub kept_logs_time_ms: u64,
+    /// Disk space for the logs of all gone pods together. At least 128Ki.
+    #[arg(long = "kept-logs-max-size", value_name = "SIZE", default_value = "256Mi", value_parser = parse_log_size)]
+    pub kept_logs_max_bytes: u64,
+    /// Number of gone pods whose logs the node keeps at most.
+    #[arg(long, value_name = "NUMBER", default_value_t = 1_000, value_parser = clap::value_parser!(u64).range(1..=10_000))]
+    pub kept_logs_max_pods: u64,
+    /// How much the node keeps of the end of each container's log. At least 128Ki.
+    #[arg(long = "kept-logs-tail-size", value_name = "SIZE", default_value = "256Ki", value_parser = parse_log_size)]
+    pub kept_logs_tail_bytes: u64,
     /// How often the agent measures the disk use of pods, and the machine's memory and disk, in milliseconds.
     #[arg(long, default_value_t = 10_000, value_parser = clap::value_parser!(u64).range(100..=3_600_000))]
     pub housekeeping_interval_ms: u64,
@@ -310,6 +323,17 @@ impl Config {
             certs_dir: self.registry_certs.clone(),
             ..Registries::default()
         })
+    }
+
+    /// The limits for the logs of gone pods.
+    #[must_use]
+    pub fn kept_limits(&self) -> KeptLimits {
+        KeptLimits {
+            seconds: self.kept_logs_time_ms.div_ceil(1000).cast_signed(),
+            bytes: self.kept_logs_max_bytes,
+            pods: self.kept_logs_max_pods,
+            run_bytes: self.kept_logs_tail_bytes,
+        }
     }
 
     /// The rules for evicting pods.
@@ -447,6 +471,9 @@ mod tests {
             &["--container-log-max-size", "10MB"],
             &["--container-log-max-size", "10"],
             &["--container-log-max-files", "1"],
+            &["--kept-logs-time", "a day"],
+            &["--kept-logs-max-size", "256"],
+            &["--kept-logs-max-pods", "0"],
             &["--server", "http://a:1,"],
             &["--server", "http://a:x"],
             &["--registry-http", "https://a:5000"],

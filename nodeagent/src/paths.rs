@@ -60,6 +60,18 @@ impl Paths {
         Self { run: run.to_owned(), data: data.to_owned() }
     }
 
+    /// The data directory.
+    #[must_use]
+    pub fn data(&self) -> &Path {
+        &self.data
+    }
+
+    /// The file with the node's warnings, see [`crate::warnings`].
+    #[must_use]
+    pub fn warnings(&self) -> PathBuf {
+        self.run.join("warnings")
+    }
+
     /// All pods' run directories.
     #[must_use]
     pub fn pods_run(&self) -> PathBuf {
@@ -100,6 +112,12 @@ impl Paths {
     #[must_use]
     pub fn logs(&self) -> PathBuf {
         self.data.join("logs")
+    }
+
+    /// The logs of pods that are gone, see [`crate::logs::kept`]. Log collectors do not look here.
+    #[must_use]
+    pub fn kept_logs(&self) -> PathBuf {
+        self.data.join("kept-logs")
     }
 
     /// The directory that stands for `/var` if the node has its own view, see [`crate::kubelet_dirs`].
@@ -191,7 +209,7 @@ impl Paths {
     pub fn in_run_dir(&self) -> Vec<PathBuf> {
         let of_residents = [self.dns_lock(), self.gateway(), self.moving_addresses()];
         let others = [self.pods_run(), self.sources(), self.kubelet_mount_note(), self.run.join("agent.lock")];
-        of_residents.into_iter().chain(others).collect()
+        of_residents.into_iter().chain(others).chain([self.warnings()]).collect()
     }
 
     /// Everything that the agent makes in its data directory.
@@ -205,6 +223,7 @@ impl Paths {
             self.network_policies(),
             self.mount_records(),
             self.own_var(),
+            self.kept_logs(),
             self.generated(),
         ]);
         // The images' layers, and the files of the pod network and of the node's login.

@@ -18,6 +18,7 @@ mod fill;
 mod helpers;
 mod hostile;
 mod images;
+mod kept_logs;
 mod kubelet_dirs;
 mod life;
 mod power_cut;

@@ -347,6 +347,13 @@ impl RestartPolicy {
 pub const DEFAULT_GRACE_SECONDS: i64 = 30;
 
 impl Pod {
+    /// The container that a user means without naming one: that of kubectl's annotation, else the first.
+    pub fn default_container(&self) -> &str {
+        let annotated = self.meta().annotations.get("kubectl.kubernetes.io/default-container");
+        let first = self.spec().containers.first().map(|container| &container.name);
+        annotated.filter(|name| self.spec().container(name).is_some()).or(first).map_or("", String::as_str)
+    }
+
     /// The spec, empty if there is none.
     pub fn spec(&self) -> &PodSpec {
         self.spec.as_ref().unwrap_or_else(|| &NO_POD_SPEC)

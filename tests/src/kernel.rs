@@ -138,7 +138,8 @@ fn number(path: &str, key: &str) -> Option<u64> {
     text.lines().find_map(|line| line.strip_prefix(key))?.split_whitespace().next()?.parse().ok()
 }
 
-/// Everything that remains of a pod: processes, cgroups, mounts in this mount namespace, and files below `roots`.
+/// Everything that remains of a pod: processes, cgroups, mounts in this mount namespace, and files below `roots`. The
+/// logs that a node keeps of gone pods do not count: `minictl check` finds those that outlast their time.
 pub fn remains(uid: &str, roots: &[&Path]) -> Vec<String> {
     remains_of(&|text| text.contains(uid), roots)
 }
@@ -176,7 +177,7 @@ fn find_named(dir: &Path, is_wanted: &dyn Fn(&str) -> bool, depth: usize, found:
         let path = entry.path();
         if is_wanted(&entry.file_name().to_string_lossy()) {
             found.push(format!("file {}", path.display()));
-        } else if depth > 0 && entry.file_type().is_ok_and(|kind| kind.is_dir()) {
+        } else if depth > 0 && !path.ends_with("kept-logs") && entry.file_type().is_ok_and(|kind| kind.is_dir()) {
             find_named(&path, is_wanted, depth - 1, found);
         }
     }
@@ -200,6 +201,7 @@ mod tests {
     fn remains_are_found_by_name() {
         let dir = tempfile::tempdir().expect("a directory");
         let uid = "0c0ffee0-dead-beef-0000-000000000001";
+        fs::create_dir_all(dir.path().join("kept-logs").join(uid)).expect("made");
         assert_eq!(remains(uid, &[dir.path()]), Vec::<String>::new());
         fs::create_dir_all(dir.path().join("pods").join(uid)).expect("made");
         assert_eq!(remains(uid, &[dir.path()]).len(), 1);

@@ -159,6 +159,35 @@ pub(super) fn exists(path: &Path) -> bool {
     path.exists() || open_files(path).is_ok_and(|files| !files.is_empty())
 }
 
+/// The last lines of a log that nobody writes any more, about `max_bytes` at most. Also returns whether earlier lines
+/// are missing.
+pub(super) fn end_of(path: &Path, max_bytes: u64) -> io::Result<(Vec<u8>, bool)> {
+    let (mut end, mut is_cut) = (Vec::new(), false);
+    // `open_files` waits for a missing file.
+    let files = if path.exists() || rotated_name(path, 1).exists() { open_files(path)? } else { Vec::new() };
+    for (file, _) in files {
+        let (length, room) = (file.metadata()?.len(), max_bytes.saturating_sub(end.len() as u64));
+        // One more byte shows whether the first line is whole.
+        let start = length.saturating_sub(room.saturating_add(1));
+        let mut part = vec![0; usize::try_from(length - start).map_err(io::Error::other)?];
+        let read_bytes = read_full_at(&file, &mut part, start)?;
+        part.truncate(read_bytes);
+        if part.last().is_some_and(|byte| *byte != b'\n') {
+            part.push(b'\n');
+        }
+        if length > room {
+            part.drain(..part.iter().position(|byte| *byte == b'\n').map_or(0, |line_end| line_end + 1));
+        }
+        part.append(&mut end);
+        end = part;
+        if length > room {
+            return Ok((end, true));
+        }
+        is_cut = line_count::get(&file, line_count::BEFORE).is_some_and(|lines| lines > 0);
+    }
+    Ok((end, is_cut))
+}
+
 /// The log's files as they are at one moment, the newest first.
 ///
 /// A rotation may run at the same time. The rotation renames each file to the next number, beginning with the oldest,

@@ -9,10 +9,12 @@
 //! # Entry points and tasks
 //!
 //! [`read_log`] starts a task that reads one log and sends it to the caller. The task ends when the log has been sent,
-//! or when the caller drops the stream. [`exists`] says whether a container's log still exists.
+//! or when the caller drops the stream. [`exists`] says whether a container's log still exists. [`kept`] keeps the
+//! logs of pods that are gone.
 #![forbid(unsafe_code)]
 
 mod file;
+pub mod kept;
 mod lines;
 #[cfg(test)]
 mod tests;
@@ -92,6 +94,12 @@ pub fn read_log(
 #[must_use]
 pub fn exists(path: &Path) -> bool {
     file::exists(path)
+}
+
+/// The numbers of the runs that have a log in a container's directory. A number comes once for each of its files.
+pub fn attempts_in(dir: &Path) -> impl Iterator<Item = u32> + use<> {
+    let files = std::fs::read_dir(dir).into_iter().flatten().flatten();
+    files.filter_map(|file| file.file_name().to_str()?.split('.').next()?.parse().ok())
 }
 
 type Sender = mpsc::Sender<Result<Chunk, LogError>>;

@@ -20,7 +20,7 @@ use minipod_podshim::program::Program;
 use minipod_proto::conditions::of_other_cluster;
 use minipod_proto::features::{
     CLAIM_DIRECTORIES, CLAIM_WORK, CLUSTER_IMAGES, ENCRYPTION, FILL_VOLUMES, GATEWAY, GATEWAY_SERVICE, HELPERS,
-    INIT_CONTAINER_RESIZE, INSPECTION, PERSISTENT_VOLUMES, POD_LEVEL_RESIZE,
+    INIT_CONTAINER_RESIZE, INSPECTION, KEPT_LOGS, PERSISTENT_VOLUMES, POD_LEVEL_RESIZE,
 };
 use tokio::sync::watch;
 
@@ -45,6 +45,7 @@ use crate::image::cluster::ClusterImageStore;
 use crate::image::pull::Puller;
 use crate::image::{ImageError, ImageStore, StoreOptions};
 use crate::kubelet_dirs::KubeletDirs;
+use crate::logs::kept::KeptLogs;
 use crate::manifest::Uid;
 use crate::net::{Cidr, NetConfig, PolicyRules, ServiceRules};
 use crate::node::allocatable;
@@ -76,6 +77,7 @@ use crate::seccomp::Profiles;
 use crate::security::Security;
 use crate::security::users::{UserRanges, UsersError};
 use crate::streams::{StreamLimits, Streams};
+use crate::warnings::WarningFinder;
 use minipod_fs::{FileError, file_error};
 
 /// The reason why the agent cannot start.
@@ -107,6 +109,8 @@ pub struct Agent {
     pub gateway: Arc<NodeGateway>,
     /// The node's part in the addresses that move between the nodes.
     addresses: Arc<NodeAddresses>,
+    /// Finds the faults that only this node can see.
+    pub warnings: Arc<WarningFinder>,
     /// The node's pods.
     pods: Arc<Pods>,
     /// The parts that the pods' workers use.
@@ -200,6 +204,7 @@ impl Agent {
             sleep,
             settings: pod_settings(config),
             devices: DeviceManager::load(devices::settings(config), &paths, kubelet_dirs.clone()),
+            kept_logs: KeptLogs::new(paths.kept_logs(), config.kept_limits()),
             kubelet_dirs,
             paths: paths.clone(),
             node: node.clone(),
@@ -245,8 +250,10 @@ impl Agent {
             routes: KnownRoutes::default(),
             cluster,
         };
+        let warnings = WarningFinder::load(host.clone(), config.login_path(), housekeeping.eviction.thresholds.clone());
         Ok(Self {
             gateway,
+            warnings: Arc::new(warnings),
             addresses,
             pods,
             host,
@@ -468,6 +475,7 @@ fn node_settings(config: &Config, mut features: Vec<String>) -> NodeSettings {
             .chain([POD_LEVEL_RESIZE, INIT_CONTAINER_RESIZE, ENCRYPTION, CLUSTER_IMAGES, FILL_VOLUMES])
             .map(str::to_owned),
     );
+    features.extend((config.kept_logs_time_ms > 0).then(|| KEPT_LOGS.to_owned()));
     NodeSettings {
         labels: config.labels.clone(),
         taints: config.taints.clone(),

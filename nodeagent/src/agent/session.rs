@@ -4,13 +4,14 @@
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
+use minipod_clock::Timers;
 use minipod_proto::Resource;
 use minipod_proto::claims;
 use minipod_proto::references::{Reference, references};
 use minipod_proto::v1::server_message::Message;
 use minipod_proto::v1::{
-    ApiServers, Node, PersistentVolumeClaim, Pod, PodStatusAck, PodVolumeName, RegisterRequest, RegisterResponse,
-    Routes, ServerMessage, Volume,
+    ApiServers, Node, PersistentVolumeClaim, Pod, PodOrigins, PodStatusAck, PodVolumeName, RegisterRequest,
+    RegisterResponse, Routes, ServerMessage, Volume,
 };
 use tokio::task::spawn_blocking;
 
@@ -20,6 +21,7 @@ use crate::api::session::SessionHandler;
 use crate::manifest::helpers::use_run_names;
 use crate::net::encryption::Stage;
 use crate::node::network::{OtherNodes, Ranges};
+use crate::pod::gone::add_missing_notes;
 use crate::pod::recover::{has_pods, remove_strays};
 use crate::volumes::projection::is_projection;
 
@@ -103,6 +105,7 @@ impl SessionHandler for Agent {
             Some(Message::SourceGone(gone)) => self.host.sources.remove(&gone),
             Some(Message::PodGone(gone)) => {
                 self.host.policies.note_gone(&gone.uid);
+                self.host.kept_logs.forget_origin(&gone.uid);
                 self.pods.remove(&gone);
             }
             Some(Message::LeaseGrant(grant)) => self.host.leases.take(&grant),
@@ -125,9 +128,11 @@ impl SessionHandler for Agent {
             Some(Message::ApiServers(servers)) => self.use_servers(server, &servers).await,
             Some(Message::Gateway(changes)) => self.gateway.take(changes),
             Some(Message::MovingAddresses(list)) => self.addresses.take(list),
+            Some(Message::PodOrigins(origins)) => self.take_origins(origins),
             Some(Message::WakeDenied(request)) => self.host.sleep.deny(&request),
             Some(Message::ClusterImages(changes)) => self.host.images.take_table(server, &changes),
-            Some(Message::Heartbeat(_) | Message::PodOrigins(_)) | None => {}
+            Some(Message::Heartbeat(answer)) => self.warnings.note_server_time(server, answer.server_time_ms),
+            None => {}
         }
     }
 
@@ -172,6 +177,8 @@ impl Agent {
             let (host, pods) = (self.host.clone(), self.pods.clone());
             spawn_blocking(move || remove_strays(&host, &pods));
         }
+        let (host, pods) = (self.host.clone(), self.pods.clone());
+        spawn_blocking(move || add_missing_notes(&host, &pods));
     }
 
     async fn take_pod(&self, mut pod: Pod) {
@@ -184,6 +191,13 @@ impl Agent {
         // to refresh.
         if self.pods.upsert(pod) && has_projection {
             self.refresh_volumes(move |pod| pod.uid() == uid).await;
+        }
+    }
+
+    fn take_origins(&self, origins: PodOrigins) {
+        if self.host.kept_logs.take_origins(origins) {
+            let host = self.host.clone();
+            spawn_blocking(move || host.kept_logs.tidy(Timers::now()));
         }
     }
 

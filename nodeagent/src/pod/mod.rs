@@ -6,6 +6,7 @@
 //! - [`container`] builds the specs of sandboxes and containers, and [`shim`] sends them to the pod's supervisor.
 //! - [`probe`] checks whether containers work, and [`helper_watch`] whether they still do with a new helper.
 //! - [`record`] saves the state of a pod on disk, and [`recover`] finds the pods again after a restart of the agent.
+//! - [`gone`] describes a pod for the logs that the node keeps after its removal.
 //! - `mirrors` shows volumes to backup programs, and [`volume_care`] follows the renewals of volumes.
 //! - [`stages`] records how long the parts of a pod's start take. Pure.
 //! - [`state`] and [`status`]: the pod as other tasks and as the API server see it.
@@ -14,6 +15,7 @@ mod cluster_images;
 pub mod container;
 pub mod execute;
 pub mod failpoints;
+pub mod gone;
 #[cfg(test)]
 mod handover_tests;
 pub mod helper_watch;

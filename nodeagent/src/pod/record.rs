@@ -305,6 +305,7 @@ pub fn adopt_from_api(pod: &Pod, observed: &mut ObservedPod, (now_ms, now_wall_m
             started_wall_ms: ms(ended.started_at),
             finished_wall_ms: ms(ended.finished_at),
             restart: false,
+            is_stopped: false,
         };
         let ended = match (&state.running, &state.terminated, &last.terminated) {
             (Some(running), _, _) => Ended {
@@ -315,6 +316,7 @@ pub fn adopt_from_api(pod: &Pod, observed: &mut ObservedPod, (now_ms, now_wall_m
                 started_wall_ms: ms(running.started_at),
                 finished_wall_ms: now_wall_ms,
                 restart: false,
+                is_stopped: false,
             },
             (None, Some(terminated), _) | (None, None, Some(terminated)) => ended_of(terminated),
             (None, None, None) => continue,

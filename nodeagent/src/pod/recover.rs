@@ -13,6 +13,7 @@ use minipod_proto::v1::{ObjectMeta, Pod};
 use super::host::PodHost;
 use super::pods::{Desired, Pods};
 use super::{mirrors, record};
+use crate::clock::wall_ms;
 use crate::manifest::Uid;
 use crate::node::policies::GATEWAY_UID;
 use crate::paths::Paths;
@@ -103,7 +104,8 @@ pub fn remove_strays(host: &PodHost, pods: &Pods) {
         let name = entry.file_name();
         // The name is namespace_name_uid. Neither a namespace nor a name has an underscore.
         let uid = name.to_str().and_then(|name| name.rsplit('_').next()).and_then(Uid::parse);
-        if let Some(uid) = uid {
+        if let Some(uid) = uid.filter(|uid| !pods.has(uid)) {
+            host.kept_logs.keep(&entry.path(), None, wall_ms().cast_signed());
             remove_if_stray(pods, &uid, &entry.path());
         }
     }

@@ -7,6 +7,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::{fs, io};
 
+use minipod_clock::Timers;
 use minipod_fs::{FileError, file_error};
 use minipod_podshim::cgroup::{Cgroups, Group};
 use minipod_podshim::process::start_ticks;
@@ -22,6 +23,7 @@ use crate::net::{NetError, Netns, Network};
 use crate::node::kernel_tables::numbers;
 use crate::node::policies::GATEWAY_UID;
 use crate::paths::{Paths, path_text};
+use crate::pod::host::PodHost;
 use crate::pod::record;
 use crate::pod::shim::find::running_supervisors;
 use crate::report::chain;
@@ -45,19 +47,19 @@ enum InspectError {
 struct Found(BTreeMap<String, PodRemains>);
 
 /// Inspects the node and sends the result.
-pub(super) async fn send(
-    tunnel: &Tunnel,
-    paths: Paths,
-    cgroup_root: String,
-    network: Option<Arc<Network>>,
-) -> Result<(), Status> {
+pub(super) async fn send(tunnel: &Tunnel, host: Arc<PodHost>, network: Option<Arc<Network>>) -> Result<(), Status> {
     let network = network.ok_or_else(|| Status::failed_precondition("the pod network is not set up"))?;
-    let inspection = blocking(move || inspect(&paths, &cgroup_root, &network)).await?;
+    let inspection = blocking(move || inspect(&host, &network)).await?;
     tunnel.send(Frame::Inspection(inspection.map_err(|error| Status::internal(chain(&error)))?)).await
 }
 
-fn inspect(paths: &Paths, cgroup_root: &str, network: &Network) -> Result<NodeInspection, InspectError> {
+fn inspect(host: &PodHost, network: &Network) -> Result<NodeInspection, InspectError> {
+    let (paths, cgroup_root) = (&host.paths, host.cgroup_root());
     let mut found = Found::default();
+    // Kept logs may outlive their pod, but not their time.
+    for dir in host.kept_logs.leftovers(Timers::now()) {
+        found.pod(&dir.file_name().unwrap_or_default().to_string_lossy()).log_directory = path_text(&dir);
+    }
     found.add_directories(paths)?;
     found.add_mounts(paths)?;
     found.add_supervisors(paths)?;

@@ -2,19 +2,22 @@
 //! (start) of a container has its own log.
 
 use std::collections::BTreeSet;
-use std::path::Path;
+use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
+use minipod_clock::Timers;
+use minipod_proto::v1::kept_logs_question::Question;
 use minipod_proto::v1::tunnel_frame::Frame;
-use minipod_proto::v1::{LogsRequest, Time};
+use minipod_proto::v1::{GonePodLogsRequest, KeptLogsQuestion, LogsRequest, Time};
 use tokio_stream::StreamExt;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::Status;
 
 use super::FoundContainer;
-use super::tunnel::Tunnel;
-use crate::logs::{Chunk, LogError, LogOptions, exists, read_log};
+use super::tunnel::{Tunnel, blocking};
+use crate::logs::{Chunk, LogError, LogOptions, attempts_in, exists, read_log};
 use crate::paths::Paths;
+use crate::pod::host::PodHost;
 use crate::pod::state::PodStates;
 
 /// Sends the log of a container's run, and follows it if the user asks for that. The log of a helper goes on with
@@ -33,7 +36,7 @@ pub(super) async fn send(
     if request.previous {
         let of_earlier_version = || {
             let earlier = helper.map(|helper| helper.previous_run_name.clone()).filter(|name| !name.is_empty())?;
-            newest_attempt(&paths.log_dir(&pod.pod, uid, &earlier)).map(|attempt| (earlier, attempt))
+            attempts_in(&paths.log_dir(&pod.pod, uid, &earlier)).max().map(|attempt| (earlier, attempt))
         };
         let no_previous_run = || Status::failed_precondition(format!("container {container:?} has no previous run"));
         (name, attempt) =
@@ -45,17 +48,8 @@ pub(super) async fn send(
             "the log of run {attempt} of container {container:?} is not kept any more"
         )));
     }
-    let unsigned = |value: Option<i64>| value.map(|value| u64::try_from(value).unwrap_or(0));
-    let ago = unsigned(request.since_seconds).and_then(|s| SystemTime::now().checked_sub(Duration::from_secs(s)));
-    let since = request.since_time.map_or(ago, |time| Some(to_system_time(time)));
-    let options = LogOptions {
-        follow: request.follow,
-        tail_lines: unsigned(request.tail_lines),
-        since,
-        limit_bytes: unsigned(request.limit_bytes),
-        timestamps: request.timestamps,
-    };
-    let later = LogOptions { tail_lines: None, since: since.max(Some(SystemTime::now())), ..options.clone() };
+    let options = options_of(request);
+    let later = LogOptions { tail_lines: None, since: options.since.max(Some(SystemTime::now())), ..options.clone() };
     forward(tunnel, read_log(path, options, pods.run_over(uid, &name, attempt))).await?;
     let goes_on = request.follow && !request.previous && request.limit_bytes.is_none();
     let Some(helper) = helper.filter(|_| goes_on) else { return Ok(()) };
@@ -74,10 +68,34 @@ pub(super) async fn send(
     }
 }
 
-/// The number of the last run that has a log in this directory.
-fn newest_attempt(dir: &Path) -> Option<u32> {
-    let files = std::fs::read_dir(dir).ok()?.flatten();
-    files.filter_map(|file| file.file_name().to_str()?.split('.').next()?.parse().ok()).max()
+/// Answers a question about the logs of pods that are gone.
+pub(super) async fn send_kept(tunnel: &mut Tunnel, host: Arc<PodHost>, asked: KeptLogsQuestion) -> Result<(), Status> {
+    let KeptLogsQuestion { namespace_uid, question } = asked;
+    match question.ok_or_else(|| Status::unimplemented("this agent does not know the question"))? {
+        Question::Find(request) => {
+            let list = blocking(move || host.kept_logs.find(&namespace_uid, &request, Timers::now())).await?;
+            tunnel.send(Frame::GonePods(list)).await
+        }
+        Question::Logs(GonePodLogsRequest { logs, uid, .. }) => {
+            let request = logs.unwrap_or_default();
+            let options = LogOptions { follow: false, ..options_of(&request) };
+            let path = blocking(move || host.kept_logs.log_file(&namespace_uid, &uid, &request)).await?;
+            forward(tunnel, read_log(path.map_err(Status::not_found)?, options, std::future::ready(()))).await
+        }
+    }
+}
+
+fn options_of(request: &LogsRequest) -> LogOptions {
+    let unsigned = |value: Option<i64>| value.map(|value| u64::try_from(value).unwrap_or(0));
+    let ago = unsigned(request.since_seconds).and_then(|s| SystemTime::now().checked_sub(Duration::from_secs(s)));
+    let since = request.since_time.map_or(ago, |time| Some(to_system_time(time)));
+    LogOptions {
+        follow: request.follow,
+        tail_lines: unsigned(request.tail_lines),
+        since,
+        limit_bytes: unsigned(request.limit_bytes),
+        timestamps: request.timestamps,
+    }
 }
 
 async fn forward(tunnel: &mut Tunnel, mut chunks: ReceiverStream<Result<Chunk, LogError>>) -> Result<(), Status> {

@@ -171,15 +171,14 @@ impl Streams {
             Some(Request::ClaimRemove(request)) => self.remove_claim(request).await,
             Some(Request::ClaimDirectories(_)) => self.list_claims(tunnel).await,
             Some(Request::ClaimWork(work)) => claim_work::serve(tunnel, &self.claim_data, images, &work).await,
-            Some(Request::Inspect(_)) => {
-                inspect::send(tunnel, paths.clone(), self.host.cgroup_root().to_owned(), network.now()).await
-            }
+            Some(Request::Inspect(_)) => inspect::send(tunnel, self.host.clone(), network.now()).await,
             Some(Request::Measure(request)) => usage::send(tunnel, (states, self.host.cgroup_root()), &request).await,
             Some(Request::Page(request)) => pages::send(tunnel, &self.pages, &request).await,
             Some(Request::Accept(_)) => self.accept_cluster(),
             Some(Request::GatewayQuestion(question)) => pages::ask_gateway(tunnel, paths.clone(), question).await,
             Some(Request::ImageWork(work)) => image_work::serve(images, tunnel, &work).await,
-            Some(Request::KeptLogs(_)) | None => {
+            Some(Request::KeptLogs(question)) => logs::send_kept(tunnel, self.host.clone(), question).await,
+            None => {
                 Err(Status::unimplemented("this agent does not know the request: is it older than the API server?"))
             }
         }

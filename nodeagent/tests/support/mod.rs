@@ -321,7 +321,8 @@ impl Node {
         self.api.wait_for(&format!("{text:?} in the log of {container}"), get, describe).await
     }
 
-    /// Everything on the machine that belongs to the pod: processes, mounts, network links, cgroups and files.
+    /// Everything on the machine that belongs to the pod: processes, mounts, network links, cgroups and files. Its
+    /// kept logs do not count.
     pub fn traces_of(&self, uid: &str) -> Vec<String> {
         let mut found = Vec::new();
         for pid in entries(Path::new("/proc")) {
@@ -348,7 +349,11 @@ impl Node {
                     path.read_link().is_ok_and(|log| log.to_string_lossy().contains(&format!("_{uid}/")));
                 if is_link_to_log || path.file_name().is_some_and(|name| name.to_string_lossy().contains(uid)) {
                     found.push(format!("file {}", path.display()));
-                } else if path.is_dir() && !path.is_symlink() && !path.ends_with("layers") {
+                } else if path.is_dir()
+                    && !path.is_symlink()
+                    && !path.ends_with("layers")
+                    && !path.ends_with("kept-logs")
+                {
                     dirs.push(path);
                 }
             }

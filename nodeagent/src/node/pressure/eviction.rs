@@ -173,6 +173,17 @@ impl CrossedThreshold {
     }
 }
 
+/// The measured value of a threshold's signal, if the threshold is crossed.
+fn value_below(threshold: &Threshold, values: &BTreeMap<Signal, SignalValue>) -> Option<SignalValue> {
+    values.get(&threshold.signal).copied().filter(|value| value.available < threshold.amount.of(value.capacity))
+}
+
+/// Whether a threshold of the disk is crossed, even a soft one whose grace period still runs.
+#[must_use]
+pub fn is_disk_short(rules: &Rules, values: &BTreeMap<Signal, SignalValue>) -> bool {
+    rules.thresholds.iter().any(|threshold| threshold.signal.is_disk() && value_below(threshold, values).is_some())
+}
+
 /// Evaluates the measured values. Returns the node's conditions, and the threshold for which the node has to act, if
 /// any.
 pub fn observe(
@@ -183,9 +194,7 @@ pub fn observe(
 ) -> (Conditions, Option<CrossedThreshold>) {
     let mut due: Vec<CrossedThreshold> = Vec::new();
     for (index, threshold) in rules.thresholds.iter().enumerate() {
-        let measured = values.get(&threshold.signal).copied();
-        let Some(measured) = measured.filter(|measured| measured.available < threshold.amount.of(measured.capacity))
-        else {
+        let Some(measured) = value_below(threshold, values) else {
             history.crossed_since_ms.remove(&index);
             continue;
         };

@@ -5,7 +5,7 @@
 
 use super::{Job, StepError, set_mode};
 use crate::pod::failpoints::failpoint;
-use crate::pod::{mirrors, record};
+use crate::pod::{gone, mirrors, record};
 use crate::volumes::removal::{remove_pod_data, remove_tree};
 use minipod_fs::file_error;
 
@@ -44,7 +44,7 @@ pub(super) fn free_resources(job: &Job) -> Result<(), StepError> {
     Ok(())
 }
 
-pub(super) fn remove_data(job: &Job) -> Result<(), StepError> {
+fn remove_data(job: &Job) -> Result<(), StepError> {
     job.host.supervisors.remove_cgroups(&job.uid)?;
     job.host.devices.release(&job.uid, None);
     failpoint("remove-pod-data:before-files");
@@ -55,8 +55,15 @@ pub(super) fn remove_data(job: &Job) -> Result<(), StepError> {
     Ok(job.host.security.release_users(&job.uid)?)
 }
 
+/// Removes the data of a pod that is done. Its logs stay.
+pub(super) fn remove_data_of_done_pod(job: &Job) -> Result<(), StepError> {
+    gone::note(&job.host, &job.uid, &job.pod, &job.record);
+    remove_data(job)
+}
+
 pub(super) fn remove_all(job: &Job) -> Result<(), StepError> {
     remove_data(job)?;
+    gone::keep_logs(&job.host, &job.uid, &job.pod, &job.record);
     failpoint("remove-pod-dir:before-logs");
     let logs = job.host.paths.logs_of(&job.pod, &job.uid);
     remove_tree(&logs)?;

@@ -308,6 +308,9 @@ pub struct Ended {
     /// or the machine shut down.
     #[serde(default)]
     pub restart: bool,
+    /// Whether the agent has ended the run without a fault of the container, for example because the pod is deleted.
+    #[serde(default)]
+    pub is_stopped: bool,
 }
 
 /// The state of one run of a container.

@@ -36,6 +36,7 @@ pub fn ended_of(ended: &protocol::Ended) -> Ended {
         started_wall_ms: ended.started_wall_ms,
         finished_wall_ms: ended.finished_wall_ms,
         restart: false,
+        is_stopped: false,
     }
 }
 

@@ -205,6 +205,7 @@ impl Worker {
             observed.pending_kill = None;
         }
         let is_replaced = is_news && !is_ending && super::helpers::note_end(observed, &mut ended);
+        ended.is_stopped = changed || is_replaced || (observed.kill_at_ms.is_some() && observed.pending_kill.is_none());
         if is_news && !is_ending && self.spec.shutdown_ms.is_none() {
             let is_done = ended.exit_code == 0 && spec.is_some_and(|container| !container.restarts(&ended));
             let crash = super::helpers::crash_of(observed, &ended).filter(|_| !changed && !is_done);

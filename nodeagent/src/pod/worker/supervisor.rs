@@ -199,6 +199,7 @@ impl Worker {
                 started_wall_ms,
                 finished_wall_ms: wall_ms(),
                 restart: false,
+                is_stopped: false,
             };
             self.record_run_end(&name, (attempt, sandbox), ended);
         }

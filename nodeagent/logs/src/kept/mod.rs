@@ -1,0 +1,351 @@
+//! Keeps the ends of the logs of pods that are gone. docs/design/node.md has the reasons.
+//!
+//! [`KeptLogs`] has no task and no timer. Its callers bring the time, and all of its functions block, except
+//! [`KeptLogs::take_origins`], [`KeptLogs::forget_origin`] and [`KeptLogs::pause`]. No function returns an error to a
+//! pod's step: a log that cannot be kept is only lost.
+
+mod files;
+mod shares;
+#[cfg(test)]
+mod tests;
+
+use std::collections::{HashMap, HashSet};
+use std::fs;
+use std::path::{Path, PathBuf};
+use std::sync::{Mutex, Once};
+
+use minipod_clock::Timers;
+use minipod_component_base::lock;
+use minipod_proto::v1::{
+    FindGonePodsRequest, GonePod, GonePodList, LogsRequest, PodOrigins, Time, pod_origins::Origin,
+};
+use prost::Message;
+
+use shares::KeptShare;
+
+/// All runs of a pod together keep at most this many times [`KeptLimits::run_bytes`]. That bounds a pod's teardown.
+const FULL_RUNS_OF_A_POD: u64 = 8;
+/// A pod takes at most one such part of [`KeptLimits::bytes`], so that the limit always has room for several pods.
+const PARTS_OF_THE_NODE: u64 = 4;
+/// [`KeptLogs::leftovers`] leaves this much time for the next [`KeptLogs::tidy`].
+const TIDY_WITHIN_SECONDS: i64 = 3_600;
+
+/// How much a node keeps.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub struct KeptLimits {
+    /// For how long after a pod's removal. 0: the node keeps nothing.
+    pub seconds: i64,
+    /// Disk space of all pods together.
+    pub bytes: u64,
+    /// Number of pods.
+    pub pods: u64,
+    /// Size of the end of one run's log.
+    pub run_bytes: u64,
+}
+
+/// The kept logs of a node.
+#[derive(Debug)]
+pub struct KeptLogs {
+    dir: PathBuf,
+    limits: KeptLimits,
+    /// No file is read or written under this lock, because the agent's session takes it.
+    state: Mutex<KeptState>,
+    /// Held while a note is written, because the steps of a pod's containers run at the same time.
+    noting: Mutex<()>,
+    /// Reads the records of earlier agents. The teardown of a pod does not wait for that.
+    loading: Once,
+    /// Until then: the pods that this agent has copied. The loading leaves their directories alone.
+    copied_early: Mutex<Option<HashSet<String>>>,
+}
+
+#[derive(Debug, Default)]
+struct KeptState {
+    /// The oldest first.
+    pods: Vec<KeptPod>,
+    /// For the pods that exist, by uid.
+    origins: HashMap<String, Origin>,
+    /// The uids of all namespaces. `None` until an API server has sent them.
+    namespaces: Option<HashSet<String>>,
+    is_paused: bool,
+}
+
+/// A kept pod in memory.
+#[derive(Debug)]
+struct KeptPod {
+    /// The record without its containers.
+    head: GonePod,
+    /// The encoded record, which takes a fraction of the memory of a decoded one.
+    record: Box<[u8]>,
+    disk_bytes: u64,
+}
+
+impl KeptPod {
+    fn new(pod: GonePod) -> Self {
+        let (record, disk_bytes) = (pod.encode_to_vec().into(), files::disk_bytes(&pod));
+        Self { head: GonePod { containers: Vec::new(), message: String::new(), ..pod }, record, disk_bytes }
+    }
+
+    fn removed_ms(&self) -> i64 {
+        self.head.removed_at.unwrap_or_default().unix_ms()
+    }
+
+    fn decoded(&self) -> GonePod {
+        GonePod::decode(&*self.record).unwrap_or_default()
+    }
+}
+
+impl KeptState {
+    fn is_namespace_gone(&self, uid: &str) -> bool {
+        self.namespaces.as_ref().is_some_and(|all| !all.contains(uid))
+    }
+
+    /// Takes the pods out that do not fit into a limit. `amount_of` gives a pod's part of that limit.
+    fn take_excess(&mut self, limit: u64, amount_of: fn(&KeptPod) -> u64) -> Vec<KeptPod> {
+        if self.pods.iter().map(amount_of).sum::<u64>() <= limit {
+            return Vec::new();
+        }
+        let shares = self.pods.iter().map(|pod| KeptShare {
+            has_failed: pod.head.has_failed,
+            namespace_uid: &pod.head.namespace_uid,
+            workload: pod.head.workloads.first().map_or("", String::as_str),
+            amount: amount_of(pod),
+        });
+        let losers: HashSet<usize> = shares::excess(&shares.collect::<Vec<_>>(), limit).into_iter().collect();
+        let mut positions = 0..;
+        self.pods.extract_if(.., |_| positions.next().is_some_and(|position| losers.contains(&position))).collect()
+    }
+
+    fn take_beyond(&mut self, limits: &KeptLimits) -> Vec<KeptPod> {
+        let mut losers = self.take_excess(limits.pods, |_| 1);
+        losers.extend(self.take_excess(limits.bytes, |pod| pod.disk_bytes));
+        losers
+    }
+}
+
+impl KeptLogs {
+    /// Touches no file. The directory `dir` is made for the first pod.
+    #[must_use]
+    pub fn new(dir: PathBuf, limits: KeptLimits) -> Self {
+        let (loading, copied_early) = (Once::new(), Mutex::new(Some(HashSet::new())));
+        Self { dir, limits, state: Mutex::default(), noting: Mutex::default(), loading, copied_early }
+    }
+
+    /// Takes a message of the API server. Returns whether a namespace may be gone, so that [`Self::tidy`] is due.
+    pub fn take_origins(&self, message: PodOrigins) -> bool {
+        let PodOrigins { pods, all_namespaces, gone_namespaces } = message;
+        let is_due = !all_namespaces.is_empty() || !gone_namespaces.is_empty();
+        let state = &mut *lock(&self.state);
+        if !all_namespaces.is_empty() {
+            (state.namespaces, state.origins) = (Some(all_namespaces.into_iter().collect()), HashMap::new());
+        }
+        if let Some(namespaces) = &mut state.namespaces {
+            namespaces.extend(pods.iter().map(|origin| origin.namespace_uid.clone()));
+            for uid in &gone_namespaces {
+                namespaces.remove(uid);
+            }
+        }
+        state.origins.extend(pods.into_iter().map(|origin| (origin.pod_uid.clone(), origin)));
+        is_due
+    }
+
+    /// Call this when the API server has removed the pod's object. The pod's note still has its origin.
+    pub fn forget_origin(&self, uid: &str) {
+        lock(&self.state).origins.remove(uid);
+    }
+
+    /// While the node is paused, it keeps the logs of no further pods.
+    pub fn pause(&self, is_paused: bool) {
+        lock(&self.state).is_paused = is_paused;
+    }
+
+    /// Saves the record of a pod that exists, beside its logs. `pod` is as for [`Self::keep`].
+    pub fn note(&self, pod_logs: &Path, pod: GonePod) {
+        if self.limits.seconds == 0 || !files::is_plain(&pod.uid) {
+            return;
+        }
+        // A restored store can bring a pod back.
+        if self.dir.join(&pod.uid).exists() {
+            lock(&self.state).pods.retain(|kept| kept.head.uid != pod.uid);
+            self.remove_files(&pod.uid);
+        }
+        let _noting = lock(&self.noting);
+        let noted = files::read_note(pod_logs);
+        if let Some(pod) = self.with_origin(pod, noted.as_ref()).filter(|pod| Some(pod) != noted.as_ref())
+            && let Err(error) = files::write_note(pod_logs, &pod)
+        {
+            tracing::debug!(pod = pod.name, %error, "a pod's logs have no note");
+        }
+    }
+
+    /// Whether [`Self::note`] was never called for the pod, although its origin is known.
+    #[must_use]
+    pub fn lacks_note(&self, pod_logs: &Path, uid: &str) -> bool {
+        let has_origin = lock(&self.state).origins.contains_key(uid);
+        has_origin && pod_logs.exists() && files::read_note(pod_logs).is_none()
+    }
+
+    /// `None` if no API server has named the pod's namespace, so that nobody could read the logs.
+    fn with_origin(&self, mut pod: GonePod, noted: Option<&GonePod>) -> Option<GonePod> {
+        let origin = lock(&self.state).origins.get(&pod.uid).cloned();
+        let noted = noted.filter(|noted| noted.uid == pod.uid);
+        let of_origin = origin.as_ref().map(|origin| &origin.namespace_uid);
+        pod.namespace_uid = noted.map(|noted| &noted.namespace_uid).or(of_origin)?.clone();
+        let top = origin.map(|origin| origin.workload).filter(|top| !top.is_empty() && !pod.workloads.contains(top));
+        pod.workloads.splice(..0, top);
+        // The owners may have been deleted before the pod.
+        if let Some(noted) = noted.filter(|noted| noted.workloads.len() > pod.workloads.len()) {
+            pod.workloads.clone_from(&noted.workloads);
+        }
+        Some(pod)
+    }
+
+    /// Copies the ends of the logs in `pod_logs`, which the caller then removes. A second call changes nothing.
+    ///
+    /// `pod` has the facts that the agent knows: the pod's own controller as its workload, and every container with at
+    /// least the run name in `last`. Without `pod` the note counts.
+    pub fn keep(&self, pod_logs: &Path, pod: Option<GonePod>, now_ms: i64) {
+        if self.limits.seconds == 0 || lock(&self.state).is_paused {
+            return;
+        }
+        let noted = files::read_note(pod_logs);
+        let Some(mut pod) = pod.or_else(|| noted.clone()).and_then(|pod| self.with_origin(pod, noted.as_ref())) else {
+            return;
+        };
+        let dir = self.dir.join(&pod.uid);
+        let is_unwanted = !files::is_plain(&pod.uid) || lock(&self.state).is_namespace_gone(&pod.namespace_uid);
+        if is_unwanted || files::read_record(&dir).is_some() {
+            return;
+        }
+        if let Some(uids) = &mut *lock(&self.copied_early) {
+            uids.insert(pod.uid.clone());
+        }
+        pod.removed_at = Some(Time::from_unix_ms(now_ms));
+        files::complete(&mut pod, pod_logs);
+        let KeptLimits { bytes, run_bytes, .. } = self.limits;
+        let pod_bytes = run_bytes.saturating_mul(FULL_RUNS_OF_A_POD).min(bytes / PARTS_OF_THE_NODE);
+        match files::copy(&mut pod, pod_logs, &dir, (run_bytes, pod_bytes)) {
+            Ok(true) => self.change(|state| {
+                state.pods.retain(|kept| kept.head.uid != pod.uid);
+                state.pods.push(KeptPod::new(pod));
+                state.take_beyond(&self.limits)
+            }),
+            Ok(false) => {}
+            Err(error) => {
+                tracing::info!(namespace = pod.namespace, pod = pod.name, %error, "the logs of a pod are not kept");
+                self.remove_files(&pod.uid);
+            }
+        }
+    }
+
+    /// Deletes the logs whose time is over, and those of namespaces that are gone.
+    pub fn tidy(&self, timers: Timers) {
+        self.load(timers);
+        self.change(|state| {
+            let is_over = |pod: &KeptPod| {
+                timers.has_ended(pod.removed_ms(), self.limits.seconds)
+                    || state.is_namespace_gone(&pod.head.namespace_uid)
+            };
+            let over: HashSet<String> =
+                state.pods.iter().filter(|pod| is_over(pod)).map(|pod| pod.head.uid.clone()).collect();
+            state.pods.extract_if(.., |pod| over.contains(&pod.head.uid)).collect()
+        });
+    }
+
+    /// Deletes logs until this much disk space is free, or until none are left. Returns whether any were deleted.
+    pub fn give_up(&self, bytes: u64, timers: Timers) -> bool {
+        self.load(timers);
+        let mut pods = 0;
+        self.change(|state| {
+            let used_bytes: u64 = state.pods.iter().map(|pod| pod.disk_bytes).sum();
+            let losers = state.take_excess(used_bytes.saturating_sub(bytes), |pod| pod.disk_bytes);
+            pods = losers.len();
+            losers
+        });
+        if pods > 0 {
+            tracing::info!(pods, "the node has given up the kept logs of pods");
+        }
+        pods > 0
+    }
+
+    /// The pods of the namespace with this uid that the request selects.
+    #[must_use]
+    pub fn find(&self, namespace_uid: &str, request: &FindGonePodsRequest, timers: Timers) -> GonePodList {
+        self.load(timers);
+        let is_wanted = |pod: &&KeptPod| pod.head.namespace_uid == namespace_uid && request.selects(&pod.head);
+        let pods = lock(&self.state).pods.iter().filter(is_wanted).map(KeptPod::decoded).collect();
+        let mut list = GonePodList { pods, ..GonePodList::default() };
+        list.shorten();
+        list
+    }
+
+    /// The file with a kept log, for [`crate::read_log`]. The file of an empty log does not exist.
+    ///
+    /// # Errors
+    /// With the reason why there is no such log. The user's right is for the request's name, so a pod with another name
+    /// counts as missing, as does one of another namespace.
+    pub fn log_file(&self, namespace_uid: &str, uid: &str, request: &LogsRequest) -> Result<PathBuf, String> {
+        let dir = self.dir.join(uid);
+        let pod = files::is_plain(uid).then(|| files::read_record(&dir)).flatten();
+        let pod = pod.filter(|pod| pod.namespace_uid == namespace_uid && pod.name == request.pod);
+        let pod = pod.ok_or("its node keeps no logs of it (any more)")?;
+        let Some(container) = pod.container(&request.container) else {
+            let names: Vec<&str> = pod.containers.iter().map(|container| container.name.as_str()).collect();
+            return Err(format!("no log of container {:?} is kept, only of {}", request.container, names.join(", ")));
+        };
+        container.run(request.previous).ok_or_else(|| format!("container {:?} has no previous run", container.name))?;
+        Ok(files::log_path(&dir, &container.name, request.previous))
+    }
+
+    /// The directories that should not exist, for `minictl check`. The name of each is a pod's uid.
+    #[must_use]
+    pub fn leftovers(&self, timers: Timers) -> Vec<PathBuf> {
+        self.load(timers);
+        let mut dirs: HashSet<PathBuf> = self.directories().collect();
+        let seconds = self.limits.seconds.saturating_add(TIDY_WITHIN_SECONDS);
+        for pod in lock(&self.state).pods.iter().filter(|pod| !timers.has_ended(pod.removed_ms(), seconds)) {
+            dirs.remove(&self.dir.join(&pod.head.uid));
+        }
+        dirs.into_iter().collect()
+    }
+
+    fn directories(&self) -> impl Iterator<Item = PathBuf> {
+        fs::read_dir(&self.dir).into_iter().flatten().flatten().map(|entry| entry.path())
+    }
+
+    fn load(&self, timers: Timers) {
+        self.loading.call_once(|| {
+            let mut earlier = Vec::new();
+            for dir in self.directories() {
+                let record = files::read_record(&dir);
+                let uid = dir.file_name().unwrap_or_default().to_string_lossy();
+                let copied_early = lock(&self.copied_early);
+                match record {
+                    _ if copied_early.as_ref().is_some_and(|uids| uids.contains(&*uid)) => {}
+                    Some(pod) => earlier.push(KeptPod::new(pod)),
+                    None => self.remove_files(&uid),
+                }
+            }
+            *lock(&self.copied_early) = None;
+            // A time in the future comes from a clock that was ahead, and counts as the oldest.
+            earlier.sort_by_key(|pod| (!timers.is_ahead(pod.removed_ms()), pod.removed_ms()));
+            self.change(|state| {
+                state.pods.splice(..0, earlier);
+                state.take_beyond(&self.limits)
+            });
+        });
+    }
+
+    /// Changes the state, and then deletes the files of the pods that `take_losers` has taken out.
+    fn change(&self, take_losers: impl FnOnce(&mut KeptState) -> Vec<KeptPod>) {
+        let losers = take_losers(&mut lock(&self.state));
+        for pod in losers {
+            self.remove_files(&pod.head.uid);
+        }
+    }
+
+    fn remove_files(&self, uid: &str) {
+        if let Err(error) = files::remove(&self.dir.join(uid)) {
+            tracing::warn!(uid, %error, "the kept logs of a pod stay");
+        }
+    }
+}

@@ -1,0 +1,175 @@
+//! Describes a pod for the node's [kept logs](crate::logs::kept), which outlive the pod.
+
+use minipod_proto::helpers::Role;
+use minipod_proto::v1::{GoneContainer, GonePod, KeptRun, Pod, Time};
+use minipod_proto::{Resource, kept_logs, node_loss};
+
+use super::host::PodHost;
+use super::plan::model::Ended;
+use super::pods::Pods;
+use super::record::Record;
+use crate::clock::wall_ms;
+use crate::manifest::Uid;
+
+/// The reason of a run that the agent has ended.
+const STOPPED: &str = "Stopped";
+/// A failure before the last restart marks a pod as failed for this long.
+const RECENT_MS: u64 = 24 * 3_600_000;
+
+/// Saves the facts about a pod beside its logs, because a reboot deletes its spec and its record. Blocks.
+pub fn note(host: &PodHost, uid: &Uid, pod: &Pod, record: &Record) {
+    host.kept_logs.note(&host.paths.logs_of(pod, uid), describe(pod, record, wall_ms()));
+}
+
+/// Keeps the ends of a pod's logs. Call this before they are removed. Blocks.
+pub fn keep_logs(host: &PodHost, uid: &Uid, pod: &Pod, record: &Record) {
+    let now_ms = wall_ms();
+    host.kept_logs.keep(&host.paths.logs_of(pod, uid), Some(describe(pod, record, now_ms)), now_ms.cast_signed());
+}
+
+/// Writes the notes of the pods that have started under an agent or an API server of an earlier release. Blocks.
+pub fn add_missing_notes(host: &PodHost, pods: &Pods) {
+    for uid in pods.uids() {
+        if let Some(pod) = pods.get(&uid).filter(|pod| !pod.is_terminating())
+            && host.kept_logs.lacks_note(&host.paths.logs_of(&pod, &uid), &uid.0)
+        {
+            note(host, &uid, &pod, &Record::load(&host.paths.pod(&uid).run));
+        }
+    }
+}
+
+/// `pod` has the run names of its helpers.
+fn describe(pod: &Pod, record: &Record, now_ms: u64) -> GonePod {
+    let spec = pod.spec();
+    let has_succeeded = record.terminal.as_ref().is_some_and(|terminal| terminal.succeeded);
+    let own = spec.all_containers().map(|container| (&container.name, true));
+    let mut containers: Vec<GoneContainer> = Vec::new();
+    for (run_name, can_fail) in own.chain(spec.ephemeral_containers.iter().map(|debug| (&debug.name, false))) {
+        let helper = spec.helper_run_as(run_name);
+        let helper = helper.map(|version| spec.helper_from(&version.source, Role::Current).unwrap_or(version));
+        let (name, run_name) = helper.map_or((run_name.as_str(), run_name), |helper| (helper.name(), &helper.run_name));
+        if containers.iter().any(|container| container.name == name) {
+            continue;
+        }
+        let (mut last, previous) = runs_of(record, run_name, now_ms);
+        let earlier_version = helper.map(|helper| &helper.previous_run_name).filter(|name| !name.is_empty());
+        let mut previous = previous.or_else(|| Some(runs_of(record, earlier_version?, now_ms).0));
+        // The exit codes of sidecars say nothing about a pod that has done its work.
+        last.has_failed &= can_fail && !has_succeeded;
+        previous.iter_mut().for_each(|run| run.has_failed &= can_fail);
+        containers.push(GoneContainer { name: name.to_owned(), last: Some(last), previous });
+    }
+    // A deleted pod has the phase Failed too, if a container answers TERM with an exit code. It has no reason.
+    let failure = record.terminal.as_ref().filter(|terminal| !terminal.succeeded && !terminal.reason.is_empty());
+    let controller = pod.meta().controller();
+    GonePod {
+        namespace: pod.namespace().to_owned(),
+        name: pod.name().to_owned(),
+        uid: pod.uid().to_owned(),
+        workloads: controller.map(|owner| kept_logs::workload(&owner.kind, &owner.name)).into_iter().collect(),
+        started_at: time(record.start_wall_ms),
+        has_failed: failure.is_some(),
+        reason: failure.map(|terminal| terminal.reason.clone()).unwrap_or_default(),
+        message: failure.map(|terminal| terminal.message.clone()).unwrap_or_default(),
+        containers,
+        default_container: pod.default_container().to_owned(),
+        ..GonePod::default()
+    }
+}
+
+/// The last run of a container, and the one before it. Without any run, the first has only the run name.
+fn runs_of(record: &Record, run_name: &str, now_ms: u64) -> (KeptRun, Option<KeptRun>) {
+    let unknown = KeptRun { run_name: run_name.to_owned(), ..KeptRun::default() };
+    let container = record.containers.get(run_name);
+    let Some(run) = container.and_then(|container| container.run.as_ref()) else { return (unknown, None) };
+    let running = KeptRun { attempt: run.attempt, started_at: time(run.started_wall_ms), ..unknown };
+    let previous = container.and_then(|container| container.previous.as_ref()).zip(run.attempt.checked_sub(1));
+    let previous = previous.map(|(ended, attempt)| {
+        let run = ended_run(run_name, attempt, ended);
+        KeptRun { has_failed: run.has_failed && now_ms.saturating_sub(ended.finished_wall_ms) < RECENT_MS, ..run }
+    });
+    (run.ended().map_or(running, |ended| ended_run(run_name, run.attempt, ended)), previous)
+}
+
+fn ended_run(run_name: &str, attempt: u32, ended: &Ended) -> KeptRun {
+    // After a reboot the ends come from the pod's status, which has only the reason.
+    let is_stopped = ended.is_stopped || ended.reason == node_loss::SHUTDOWN;
+    let has_plain_reason = matches!(ended.reason.as_str(), "Completed" | "Error");
+    KeptRun {
+        run_name: run_name.to_owned(),
+        attempt,
+        started_at: time(ended.started_wall_ms),
+        finished_at: time(ended.finished_wall_ms),
+        exit_code: Some(ended.exit_code),
+        reason: if is_stopped && has_plain_reason { STOPPED.to_owned() } else { ended.reason.clone() },
+        has_failed: ended.exit_code != 0 && !is_stopped,
+        ..KeptRun::default()
+    }
+}
+
+fn time(wall_ms: u64) -> Option<Time> {
+    (wall_ms > 0).then(|| Time::from_unix_ms(wall_ms.cast_signed()))
+}
+
+#[cfg(test)]
+mod tests {
+    use minipod_proto::v1::{Container, PodHelper};
+
+    use super::*;
+    use crate::pod::plan::model::{Run, RunState, Terminal};
+    use crate::pod::record::ContainerRecord;
+
+    const NOW_MS: u64 = 10 * RECENT_MS;
+
+    fn container(name: &str) -> Container {
+        Container { name: name.into(), ..Container::default() }
+    }
+
+    fn ended(exit_code: i32, is_stopped: bool, finished_wall_ms: u64) -> Ended {
+        Ended { exit_code, reason: "Error".into(), is_stopped, finished_wall_ms, ..Ended::default() }
+    }
+
+    #[test]
+    fn only_a_fault_of_its_own_marks_a_pod_as_failed() {
+        let mut pod = Pod::default();
+        pod.spec_mut().containers.push(container("app"));
+        let (stopped, crashed) = (|| ended(143, true, NOW_MS), |at_ms| ended(1, false, at_ms));
+        for (last, previous, (succeeded, reason), expected) in [
+            (stopped(), None, (false, ""), (false, "exit code 143 (Stopped)")),
+            (crashed(1), None, (false, ""), (true, "exit code 1")),
+            (crashed(1), None, (true, ""), (false, "exit code 1")),
+            (stopped(), Some(crashed(NOW_MS - 1)), (false, ""), (true, "exit code 1 before the last restart")),
+            (stopped(), Some(crashed(1)), (false, ""), (false, "exit code 143 (Stopped)")),
+            (stopped(), None, (false, "Evicted"), (true, "Evicted, exit code 143 (Stopped)")),
+        ] {
+            let run = Some(Run { attempt: 1, sandbox: 1, started_wall_ms: 1, state: RunState::Ended(last) });
+            let app = Box::new(ContainerRecord { run, previous, ..ContainerRecord::default() });
+            let terminal =
+                Terminal { succeeded, reason: reason.into(), message: String::new(), since_ms: 0, grace_ms: None };
+            let record =
+                Record { terminal: Some(terminal), containers: [("app".into(), app)].into(), ..Record::default() };
+            let gone = describe(&pod, &record, NOW_MS);
+            let mut runs = gone.containers[0].last.iter().chain(&gone.containers[0].previous);
+            assert_eq!((gone.has_failed || runs.any(|run| run.has_failed), gone.ending().as_str()), expected);
+        }
+    }
+
+    #[test]
+    fn the_versions_of_a_helper_are_one_container_with_the_name_that_users_know() {
+        let version = |run_name: &str, role: &str, previous_run_name: &str| PodHelper {
+            source: "Sidecar/logs".into(),
+            run_name: run_name.into(),
+            role: role.into(),
+            previous_run_name: previous_run_name.into(),
+            container: Some(container("log")),
+            ..PodHelper::default()
+        };
+        let mut pod = Pod::default();
+        pod.spec_mut().helpers = vec![version("log-1", "Predecessor", ""), version("log-2", "Current", "log-1")];
+        pod.spec_mut().init_containers = vec![container("log-1"), container("log-2")];
+        let containers = describe(&pod, &Record::default(), NOW_MS).containers;
+        let [helper] = &containers[..] else { panic!("{containers:?}") };
+        let run_names = [false, true].map(|previous| helper.run(previous).map(|run| run.run_name.as_str()));
+        assert_eq!((helper.name.as_str(), run_names), ("log", [Some("log-2"), Some("log-1")]));
+    }
+}
