@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 use minictl::local::{NodeOptions, Options};
 use minipod_client::{ChangeKind, Client, Query};
 use minipod_proto::Resource;
-use minipod_proto::v1::{Node, Pod};
+use minipod_proto::v1::{FindGonePodsRequest, LogsRequest, Node, Pod};
 use minipod_tests::cluster::{Cluster, bin_dir, client_of, exec, logs, pod, text};
 use minipod_tests::kernel::{self, Process};
 use minipod_tests::wait;
@@ -124,6 +124,28 @@ async fn until_nodes_are_ready(cluster: &Cluster) {
     .await;
 }
 
+/// Every server finds and reads the logs of all `count` gone pods, and names a node that does not answer.
+async fn kept_logs_are_reached_through_each_server(cluster: &mut Cluster, count: usize) {
+    let all = FindGonePodsRequest { namespace: "default".into(), ..FindGonePodsRequest::default() };
+    for server in addresses(cluster) {
+        let client = client_of(&server);
+        let pods = wait::until(&format!("the gone pods through {server}"), || async {
+            let found = client.find_gone_pods(all.clone()).await.map_err(|error| error.to_string())?;
+            if found.pods.len() == count { Ok(found.pods) } else { Err(format!("{found:?}")) }
+        })
+        .await;
+        for pod in pods {
+            let mut log = client.gone_pod_logs(&pod, LogsRequest::default()).await.expect("opened");
+            assert_eq!(log.next().await.expect("read"), Some(format!("this is {}\n", pod.name).into()));
+        }
+    }
+    cluster.local.daemon(NODES[0]).expect("it runs").pause(true);
+    let found = cluster.client().find_gone_pods(all).await.expect("an answer");
+    cluster.local.daemon(NODES[0]).expect("it runs").pause(false);
+    assert!(found.silent_nodes.contains_key(NODES[0]), "{found:?}");
+    assert!(found.pods.iter().all(|pod| pod.node != NODES[0]), "{found:?}");
+}
+
 #[tokio::test(flavor = "multi_thread")]
 async fn any_api_server_may_die_or_stand_still_and_pods_do_not_notice() {
     let nodes = NODES.map(|name| NodeOptions::with_memory(name, "1Gi"));
@@ -193,6 +215,7 @@ async fn any_api_server_may_die_or_stand_still_and_pods_do_not_notice() {
     for name in running.pods.keys() {
         cluster.delete_completely(name).await;
     }
+    kept_logs_are_reached_through_each_server(&mut cluster, running.pods.len()).await;
     cluster.local.stop().expect("taken down");
 }
 

@@ -13,11 +13,11 @@ use minipod_proto::{
         AcceptNodeRequest, AccessLogRequest, AgentMessage, AlarmTestRequest, BackupName, BindBatchRequest,
         BlobLossReport, CopyFrame, CreateJoinTokenRequest, CreateManyRequest, CreateRequest, CreateTokenRequest,
         DeleteRequest, DescribeVolumeRequest, DiscardCopiesRequest, EvictRequest, ExecFrame, ExpansionReport,
-        ExplainRequest, ExplainRouteRequest, FitRequest, GetRequest, ListRequest, LogsRequest, MeasureClaimsRequest,
-        NamedImagesRequest, NodeVolumesReport, Object, PatchRequest, PodTokenRequest, PodUseRequest, PortFrame,
-        PreemptRequest, ReadBlobRequest, RegisterRequest, ReportUnschedulableRequest, ResizeRequest, ReviewPageRequest,
-        TimelineRequest, UpdateRequest, UsageRequest, VerifyBackupsRequest, WakeWorkloadRequest, WatchRequest,
-        agent_message, copy_frame, exec_frame, port_frame,
+        ExplainRequest, ExplainRouteRequest, FindGonePodsRequest, FitRequest, GetRequest, GonePodLogsRequest,
+        ListRequest, LogsRequest, MeasureClaimsRequest, NamedImagesRequest, NodeVolumesReport, Object, PatchRequest,
+        PodTokenRequest, PodUseRequest, PortFrame, PreemptRequest, ReadBlobRequest, RegisterRequest,
+        ReportUnschedulableRequest, ResizeRequest, ReviewPageRequest, TimelineRequest, UpdateRequest, UsageRequest,
+        VerifyBackupsRequest, WakeWorkloadRequest, WatchRequest, agent_message, copy_frame, exec_frame, port_frame,
     },
 };
 use minipod_routing::gateway_api;
@@ -159,6 +159,14 @@ pub fn needs(path: &str) -> Option<Needs> {
 
             "PodAccess/Logs" => Rights(|bytes| {
                 let request = LogsRequest::decode(bytes)?;
+                Ok(vec![of_pod("get", "log", request.namespace, request.pod)])
+            }),
+            "KeptLogs/Find" => Rights(|bytes| {
+                let request = FindGonePodsRequest::decode(bytes)?;
+                Ok(vec![of_pod("get", "log", request.namespace, request.pod)])
+            }),
+            "KeptLogs/Logs" => Rights(|bytes| {
+                let request = GonePodLogsRequest::decode(bytes)?.logs.unwrap_or_default();
                 Ok(vec![of_pod("get", "log", request.namespace, request.pod)])
             }),
             "PodAccess/Exec" | "PodAccess/Attach" => Rights(|bytes| {

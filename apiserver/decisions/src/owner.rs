@@ -13,6 +13,14 @@ use serde_json::{Value as Json, json};
 
 use crate::{ClusterView, ControllerPlan, MetadataChange, ObjectRef, PlanContext, PlannedWrite, SharedObject};
 
+/// The controller of a pod. For a ReplicaSet or a Job, it is the controller of that if there is one.
+pub fn top_workload(pod: &ObjectMeta, view: &dyn ClusterView) -> Option<OwnerReference> {
+    let direct = pod.controller()?;
+    let kind = Kind::from_name(&direct.kind).filter(|kind| matches!(kind, Kind::ReplicaSet | Kind::Job));
+    let object = kind.and_then(|kind| view.get(kind, &format!("{}/{}", pod.namespace, direct.name)));
+    Some(object.as_ref().and_then(|object| object.meta().controller()).unwrap_or(direct).clone())
+}
+
 /// An object that is stored as JSON.
 pub struct StoredDocument {
     /// The kind of `object`.

@@ -13,6 +13,7 @@ pub mod gateway;
 pub mod identities;
 pub mod images;
 pub mod inspections;
+pub mod kept_logs;
 pub mod node_images;
 pub mod node_pages;
 pub mod node_volumes;

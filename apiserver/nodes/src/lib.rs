@@ -10,6 +10,7 @@
 //! | [`session`] | the stream of one agent; [`sources`] sends ConfigMaps, Secrets and volume claims on it |
 //! | [`volumes`] | tells nodes how to mount PersistentVolumes, and records their CSI drivers |
 //! | [`pod_streams`] | opens the streams of logs, exec, attach, copy and port-forward |
+//! | [`gone_pods`] | finds and reads the logs that nodes keep of gone pods; `origins` tells the nodes whose these are |
 //! | [`last_lines`] | keeps the end of the log of the pod that has made a release fail |
 //! | `old_pods` | gives pods the form for agents of earlier releases |
 //! | [`reports`] | the agent's reports while they wait for the store |
@@ -38,6 +39,7 @@ pub mod control_plane;
 pub mod copies;
 mod extended_resources;
 pub mod gateway;
+pub mod gone_pods;
 pub mod holders;
 mod image_table;
 pub mod labels;
@@ -46,6 +48,7 @@ mod lease;
 pub mod moving_addresses;
 pub mod network;
 mod old_pods;
+mod origins;
 pub mod other_cluster;
 pub mod outage;
 pub mod peers;

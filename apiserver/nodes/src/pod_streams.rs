@@ -166,13 +166,7 @@ impl PodStreams {
         let (pod, node, container) = self.find(&request.namespace, &request.pod, &request.container).await?;
         request.container = container;
         let tunnel = self.tunnels.open_for(Party::user(user), &node, RequestKind::Logs(request), pod.uid()).await?;
-        let (out, receiver) = mpsc::channel(READY);
-        tokio::spawn(pump_data(tunnel, out, |frame| match frame {
-            Frame::Data(data) => Some(LogChunk { data, missed_lines: 0 }),
-            Frame::MissedLines(missed_lines) => Some(LogChunk { data: Bytes::new(), missed_lines }),
-            _ => None,
-        }));
-        Ok(ReceiverStream::new(receiver))
+        Ok(log_chunks(tunnel))
     }
 
     /// Opens a tunnel for a request, if the pod has not ended and the webhooks allow it.
@@ -215,6 +209,17 @@ impl PodStreams {
         let node = node.ok_or_else(|| ApiError::Precondition(format!("pod {key} is not bound to a node yet")))?;
         Ok((pod, node))
     }
+}
+
+/// Passes on the log that an agent sends.
+pub(crate) fn log_chunks(tunnel: Tunnel) -> Output<LogChunk> {
+    let (out, receiver) = mpsc::channel(READY);
+    tokio::spawn(pump_data(tunnel, out, |frame| match frame {
+        Frame::Data(data) => Some(LogChunk { data, missed_lines: 0 }),
+        Frame::MissedLines(missed_lines) => Some(LogChunk { data: Bytes::new(), missed_lines }),
+        _ => None,
+    }));
+    ReceiverStream::new(receiver)
 }
 
 /// The subresource and the options that webhooks see for a request. A copy counts as exec, as it does with kubectl.

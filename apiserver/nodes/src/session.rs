@@ -56,6 +56,7 @@ use crate::{
     moving_addresses::{self, AddressLists},
     network::{AgentRules, RuleTables},
     old_pods,
+    origins::AgentOrigins,
     outage::{self, CONNECTED},
     peers,
     policies::{AgentPolicies, OldAgent, PolicyTables},
@@ -379,20 +380,25 @@ impl Session<'_> {
             Err(error) => return Some(error.into()),
         };
         self.send_all(images.as_mut().map(AgentImages::unsent).unwrap_or_default()).await?;
+        let origins = match AgentOrigins::new(cache, self.node) {
+            Ok(origins) => origins,
+            Err(error) => return Some(error.into()),
+        };
         let mut sources = Sources::new(Arc::clone(&self.shared.registry.cache));
-        match self.messages_of(pods.next().await, &mut sources, true) {
+        match self.messages_of(pods.next().await, &mut sources, origins.as_ref(), true) {
             Ok(snapshot) => self.send_all(snapshot).await?,
             Err(error) => return Some(error.into()),
         }
         self.has_sent_snapshot.store(true, Relaxed);
         // As in `run`, only the loop that was woken is polled. So a change of a pod does not poll the tables.
         let mut loops: FuturesUnordered<BoxFuture<'_, Option<Status>>> = FuturesUnordered::new();
-        loops.push(Box::pin(self.send_changes(slot, pods, sources, policies, images)));
+        loops.push(Box::pin(self.send_changes(slot, pods, sources, policies, images, origins)));
         loops.push(Box::pin(self.send_tables((route_tables, routes), rules, gateway)));
         loops.next().await.flatten()
     }
 
-    /// Sends the changes of the pods, of their sources, policies and images, and the messages of other tasks.
+    /// Sends the changes of the pods, of their sources, policies, images and namespaces, and the messages of
+    /// other tasks.
     async fn send_changes(
         &self,
         slot: &mut SessionSlot,
@@ -400,6 +406,7 @@ impl Session<'_> {
         mut sources: Sources,
         mut policies: Option<AgentPolicies>,
         mut images: Option<AgentImages>,
+        mut origins: Option<AgentOrigins>,
     ) -> Option<Status> {
         loop {
             // All arms are cancel safe.
@@ -411,7 +418,7 @@ impl Session<'_> {
                         self.send_all(first.into_iter().map(EncodedMessage::NetworkRules)).await?;
                     }
                     self.send_all(images.as_mut().map(AgentImages::unsent).unwrap_or_default()).await?;
-                    self.messages_of(next, &mut sources, false)
+                    self.messages_of(next, &mut sources, origins.as_ref(), false)
                 }
                 Some(changed) = OptionFuture::from(images.as_mut().map(AgentImages::next)) => {
                     changed.map_err(ApiError::from)
@@ -420,6 +427,9 @@ impl Session<'_> {
                 Some(message) = slot.control.recv() => Ok(vec![EncodedMessage::Plain(message)]),
                 Some(messages) = OptionFuture::from(policies.as_mut().map(AgentPolicies::next)) => {
                     Ok(messages.into_iter().map(EncodedMessage::NetworkRules).collect())
+                }
+                Some(changed) = OptionFuture::from(origins.as_mut().map(AgentOrigins::next)) => {
+                    changed.map(Vec::from_iter).map_err(ApiError::from)
                 }
             };
             match messages {
@@ -496,12 +506,15 @@ impl Session<'_> {
         &self,
         next: Result<Vec<Delivery>, Cut>,
         sources: &mut Sources,
+        origins: Option<&AgentOrigins>,
         is_snapshot: bool,
     ) -> Result<Vec<EncodedMessage>, ApiError> {
         let deliveries = next?;
         self.resizes.note(&deliveries);
         self.sent_revision.send_replace(deliveries.last().map_or(0, |last| last.revision));
-        let messages = pod_messages(sources, deliveries, is_snapshot)?;
+        let origins = origins.and_then(|origins| origins.before(&deliveries, is_snapshot));
+        let mut messages = pod_messages(sources, deliveries, is_snapshot)?;
+        messages.splice(..0, origins);
         Ok(if self.knows_additions { messages } else { messages.into_iter().map(old_pods::convert).collect() })
     }
 

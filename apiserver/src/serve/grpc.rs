@@ -15,6 +15,7 @@ use minipod_apiserver_grpc::{
     identities::IdentitiesApi,
     images::ImagesApi,
     inspections::InspectionsApi,
+    kept_logs::KeptLogsApi,
     node_images::NodeImagesApi,
     node_pages::NodePagesApi,
     node_volumes::NodeVolumesApi,
@@ -29,19 +30,20 @@ use minipod_apiserver_grpc::{
     workloads::WorkloadsApi,
 };
 use minipod_apiserver_kubernetes::{KubernetesApi, KubernetesLayer, NodeLeases, ProcessPages};
-use minipod_apiserver_nodes::{pod_streams::PodStreams, register::Registrar, session};
+use minipod_apiserver_nodes::{gone_pods::GonePods, pod_streams::PodStreams, register::Registrar, session};
 use minipod_apiserver_tunnels::relay::RelayApi;
 use minipod_component_base::{shutdown::Shutdown, window::CONNECTION_WINDOW_BYTES};
 use minipod_proto::{
     FILE_DESCRIPTOR_SET,
     v1::{
-        backup_care_server::BackupCareServer, claim_data_server::ClaimDataServer,
+        alarms_server::AlarmsServer, backup_care_server::BackupCareServer, claim_data_server::ClaimDataServer,
         cluster_images_server::ClusterImagesServer, cluster_keys_server::ClusterKeysServer,
         encryption_server::EncryptionServer, explaining_server::ExplainingServer, gateway_server::GatewayServer,
         identities_server::IdentitiesServer, image_blobs_server::ImageBlobsServer,
         image_recovery_server::ImageRecoveryServer, images_server::ImagesServer, inspections_server::InspectionsServer,
-        key_peers_server::KeyPeersServer, node_access_server::NodeAccessServer, node_images_server::NodeImagesServer,
-        node_pages_server::NodePagesServer, node_volumes_server::NodeVolumesServer, pod_access_server::PodAccessServer,
+        kept_logs_server::KeptLogsServer, key_peers_server::KeyPeersServer, node_access_server::NodeAccessServer,
+        node_images_server::NodeImagesServer, node_pages_server::NodePagesServer,
+        node_volumes_server::NodeVolumesServer, pod_access_server::PodAccessServer, problems_server::ProblemsServer,
         relays_server::RelaysServer, scheduling_server::SchedulingServer, store_admin_server::StoreAdminServer,
         stores_server::StoresServer, timelines_server::TimelinesServer, usage_server::UsageServer,
         versions_server::VersionsServer, workloads_server::WorkloadsServer,
@@ -57,6 +59,7 @@ use tonic_health::{
 use tower::Layer;
 
 use super::{Config, Parts, StartError, StoreAt, upgrades};
+use crate::{problems::ProblemsApi, tasks::alarms::AlarmsApi};
 
 /// Interval of the pings to each client. If a client does not answer within [`PING_PATIENCE`], its connection is
 /// closed, which ends its sessions and watches. The timer wakes up even a connection that needs no ping. With this
@@ -114,7 +117,7 @@ pub fn services(
     let chain = || Arc::clone(&parts.chain);
     let objects = Arc::new(ObjectsApi { registry: registry(), chain: chain() });
     let scheduling = SchedulingApi { chain: chain() };
-    let explaining = ExplainingApi::new(chain());
+    let explaining = ExplainingApi::new(chain(), parts.scheduler_link.clone());
     let pod_access = PodAccessApi(PodStreams::new(chain(), tunnels()));
     let images = ImagesApi { registry: registry(), tunnels: tunnels(), keepers: parts.image_keepers.clone() };
     let stores = StoresApi { registry: registry(), members: parts.members.clone() };
@@ -139,6 +142,7 @@ pub fn services(
     services.add_service(NodeImagesServer::new(NodeImagesApi(registry())));
     services.add_service(TimelinesServer::new(TimelinesApi { registry: registry(), tunnels: tunnels() }));
     services.add_service(UsageServer::new(UsageApi { registry: registry(), tunnels: tunnels() }));
+    services.add_service(KeptLogsServer::new(KeptLogsApi(GonePods { registry: registry(), tunnels: tunnels() })));
     services.add_service(GatewayServer::new(gateway));
     services.add_service(NodePagesServer::new(NodePagesApi(Arc::clone(&parts.chain.access))));
     services.add_service(ClaimDataServer::new(ClaimDataApi(Arc::clone(&parts.claim_data))));
@@ -146,6 +150,9 @@ pub fn services(
     services.add_service(BackupCareServer::new(ClaimDataApi(Arc::clone(&parts.claim_data))));
     services.add_service(WorkloadsServer::new(WorkloadsApi(registry())));
     services.add_service(EncryptionServer::new(EncryptionApi(registry())));
+    let problems = ProblemsApi { finder: Arc::clone(&parts.problems), access: Arc::clone(&parts.chain.access) };
+    services.add_service(ProblemsServer::new(problems));
+    services.add_service(AlarmsServer::new(AlarmsApi(registry())));
     services.add_service(VersionsServer::new(VersionsApi));
     services.add_service(NodeAccessServer::new(NodeAccessApi { tunnels: tunnels() }));
     services.add_service(StoresServer::new(stores.clone())).add_service(StoreAdminServer::new(stores));

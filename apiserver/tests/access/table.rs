@@ -44,6 +44,8 @@ fn message(call: &str, kind: &str, place: &str) -> Vec<u8> {
         "Evict" => with!(EvictRequest { namespace }).encode_to_vec(),
         "Workloads/Wake" => with!(WakeWorkloadRequest { kind, namespace, name }).encode_to_vec(),
         "PodAccess/Logs" => with!(LogsRequest { namespace }).encode_to_vec(),
+        "KeptLogs/Find" => with!(FindGonePodsRequest { namespace }).encode_to_vec(),
+        "KeptLogs/Logs" => with!(GonePodLogsRequest { logs: Some(with!(LogsRequest { namespace })) }).encode_to_vec(),
         "PodAccess/Exec" => {
             ExecFrame { frame: Some(exec_frame::Frame::Start(with!(ExecStart { namespace }))) }.encode_to_vec()
         }
@@ -68,6 +70,7 @@ fn message(call: &str, kind: &str, place: &str) -> Vec<u8> {
             let nominees = vec![with!(preempt_request::Nominee { namespace })];
             with!(PreemptRequest { victims, nominees }).encode_to_vec()
         }
+        "Problems/List" => ListProblemsRequest { namespace }.encode_to_vec(),
         "Usage/Pods" => with!(UsageRequest { namespace }).encode_to_vec(),
         "ClaimData/Measure" => with!(MeasureClaimsRequest { namespace }).encode_to_vec(),
         "ClaimData/Discard" => with!(DiscardCopiesRequest { namespace }).encode_to_vec(),

@@ -17,6 +17,7 @@ use super::{
 };
 use crate::{
     ClusterView, ObjectRef, PlanContext,
+    owner::top_workload,
     release_judge::{Evidence, Finding},
 };
 
@@ -78,7 +79,14 @@ impl<'a> Member<'a> {
                 }
                 (state, ..) => state,
             };
-            Member { pod, current, state, is_reachable, workload: workload_of(pod, context.view), evidence: None }
+            Member {
+                pod,
+                current,
+                state,
+                is_reachable,
+                workload: top_workload(pod.meta(), context.view),
+                evidence: None,
+            }
         };
         pods.iter().copied().map(member).collect()
     }
@@ -197,14 +205,6 @@ impl<'a> Member<'a> {
         let replaces_unready = self.is_unready() && (!goes_back || self.current.is_some_and(|it| it.replaces_unready));
         (target, HelperChange::Install(Box::new(PodHelper { replaces_unready, on_trial, ..version })))
     }
-}
-
-/// The controller of a pod. For a ReplicaSet or a Job, it is the controller of that if there is one.
-pub(super) fn workload_of(pod: &Pod, view: &dyn ClusterView) -> Option<OwnerReference> {
-    let direct = pod.meta().controller()?;
-    let kind = Kind::from_name(&direct.kind).filter(|kind| matches!(kind, Kind::ReplicaSet | Kind::Job));
-    let object = kind.and_then(|kind| view.get(kind, &format!("{}/{}", pod.namespace(), direct.name)));
-    Some(object.as_ref().and_then(|object| object.meta().controller()).unwrap_or(direct).clone())
 }
 
 fn state_of(pod: &Pod, current: Option<&PodHelper>, wanted: Option<&PodHelper>, sidecar: &Sidecar) -> State {

@@ -10,13 +10,10 @@ use minipod_proto::{
     v1::{ContainerStatus, Pod, PodHelper, PodHelperStatus, Time},
 };
 
-use super::{
-    history,
-    member::{Member, workload_of},
-};
+use super::{history, member::Member};
 use crate::{
     ClusterView, PlanContext, SharedObject,
-    owner::StoredDocument,
+    owner::{StoredDocument, top_workload},
     release_judge::{Before, EXITS_OF_A_START, Evidence, Finding, LACKS_IMAGE, Probes, State, seconds_to_fail},
 };
 
@@ -71,7 +68,7 @@ pub(super) fn failing_jobs(sidecar: &Sidecar, selected: &[SharedObject], view: &
     });
     ended.sort_by_key(|pod| pod.meta().creation_timestamp.map(|time| time.unix_ms()));
     let last: HashMap<String, Phase> =
-        ended.into_iter().filter_map(|pod| Some((workload_of(pod, view)?.uid, pod.phase()))).collect();
+        ended.into_iter().filter_map(|pod| Some((top_workload(pod.meta(), view)?.uid, pod.phase()))).collect();
     last.into_iter().filter(|(_, phase)| *phase == Phase::Failed).map(|(uid, _)| uid).collect()
 }
 
@@ -176,7 +173,8 @@ impl Observer<'_> {
         } else {
             Finding::PodFailed
         };
-        let workload = workload_of(pod, self.context.view).map_or_else(|| pod.uid().to_owned(), |owner| owner.uid);
+        let workload =
+            top_workload(pod.meta(), self.context.view).map_or_else(|| pod.uid().to_owned(), |owner| owner.uid);
         let before = if self.failing_jobs.contains(&workload) { Before::Sick } else { before(pod, version, false) };
         Some(Evidence { pod, workload, before, state: State::Settled(finding) })
     }

@@ -1,0 +1,33 @@
+//! The service KeptLogs: the logs of pods that are gone. [`GonePods`] carries the calls out.
+
+use minipod_apiserver_auth::Caller;
+use minipod_apiserver_nodes::gone_pods::GonePods;
+use minipod_component_base::grpc_service;
+use minipod_proto::v1::{FindGonePodsRequest, GonePodList, GonePodLogsRequest, LogChunk, kept_logs_server::KeptLogs};
+use tokio_stream::wrappers::ReceiverStream;
+use tonic::{Request, Response, Status};
+
+/// The service KeptLogs.
+pub struct KeptLogsApi(pub GonePods);
+
+type LogsStream = ReceiverStream<Result<LogChunk, Status>>;
+
+grpc_service! {
+    impl KeptLogs for KeptLogsApi {
+        type LogsStream;
+        fn find(FindGonePodsRequest) -> GonePodList;
+        fn logs(GonePodLogsRequest) -> LogsStream;
+    }
+}
+
+impl KeptLogsApi {
+    async fn find(&self, request: Request<FindGonePodsRequest>) -> Result<Response<GonePodList>, Status> {
+        let user = Caller::of(&request).user;
+        Ok(Response::new(self.0.find(&user, request.into_inner()).await?))
+    }
+
+    async fn logs(&self, request: Request<GonePodLogsRequest>) -> Result<Response<LogsStream>, Status> {
+        let user = Caller::of(&request).user;
+        Ok(Response::new(self.0.open_logs(&user, request.into_inner()).await?))
+    }
+}

@@ -1,0 +1,168 @@
+//! Finds the pods whose logs the nodes keep, and reads these logs. The store knows nothing of such pods, so a search
+//! asks every node.
+
+use std::{sync::Arc, time::Duration};
+
+use futures_util::{StreamExt, future::BoxFuture, stream};
+use minipod_apiserver_storage::{error::ApiError, keys};
+use minipod_apiserver_tunnels::{Party, Tunnel, Tunnels, streams::Output};
+use minipod_apiserver_write::registry::Registry;
+use minipod_identity::User;
+use minipod_proto::{
+    Kind,
+    kept_logs::MAX_RECORD_BYTES,
+    v1::{
+        FindGonePodsRequest, GonePodList, GonePodLogsRequest, KeptLogsQuestion, LogChunk, kept_logs_question::Question,
+        open_stream, tunnel_frame::Frame,
+    },
+};
+use prost::Message;
+use tokio::time::{Instant, timeout_at};
+use tonic::Status;
+
+use crate::{origins::keeps_logs, pod_streams::log_chunks};
+
+/// Time limit for the answer of one node.
+const NODE_TIMEOUT: Duration = Duration::from_secs(3);
+/// Time limit for the answers of all nodes. It is shorter than the time limit of clients.
+const TIMEOUT: Duration = Duration::from_secs(8);
+/// Maximum number of nodes that answer at the same time. The tunnels grant each party this many waiting requests.
+const NODES_AT_ONCE: usize = 128;
+/// Maximum size of a request. It travels in the nodes' sessions, which a large message would end.
+const MAX_REQUEST_BYTES: usize = 2_000;
+/// Maximum length of the reason why a node did not answer. With it, the reasons of 5,000 nodes fit into an answer.
+const MAX_REASON_CHARS: usize = 200;
+
+/// Serves the calls about pods that are gone.
+pub struct GonePods {
+    /// The cluster's objects.
+    pub registry: Arc<Registry>,
+    /// Requests reach the agents through these.
+    pub tunnels: Arc<Tunnels>,
+}
+
+impl GonePods {
+    /// Asks all nodes that keep logs.
+    ///
+    /// # Errors
+    /// When the request is invalid, its namespace does not exist, or the store cannot be read.
+    pub fn find(&self, user: &User, request: FindGonePodsRequest) -> BoxFuture<'_, Result<GonePodList, ApiError>> {
+        let party = Party::user(user);
+        Box::pin(async move {
+            let question = self.question(&request.namespace, Question::Find(request.clone())).await?;
+            let nodes = self.registry.cache.all(Kind::Node);
+            let keeping: Vec<String> =
+                nodes.iter().filter(|node| keeps_logs(node)).map(|node| node.key.clone()).collect();
+            let nodes_without_keeping = u32::try_from(nodes.len() - keeping.len()).unwrap_or(u32::MAX);
+            let deadline = Instant::now() + TIMEOUT;
+            let questions = keeping.into_iter().map(|node| self.ask(party.clone(), node, question.clone(), deadline));
+            let mut answers = stream::iter(questions.collect::<Vec<_>>()).buffer_unordered(NODES_AT_ONCE);
+            let mut all = GonePodList { nodes_without_keeping, ..GonePodList::default() };
+            while let Some((node, answer)) = answers.next().await {
+                match answer {
+                    Ok(list) => add_answer(&mut all, &request, &node, list),
+                    Err(reason) => drop(all.silent_nodes.insert(node, reason.chars().take(MAX_REASON_CHARS).collect())),
+                }
+            }
+            Ok(all)
+        })
+    }
+
+    /// Reads a kept log from the node that the request names.
+    ///
+    /// # Errors
+    /// As [`Self::find`], and when the node does not answer.
+    pub async fn open_logs(&self, user: &User, request: GonePodLogsRequest) -> Result<Output<LogChunk>, ApiError> {
+        let logs = request.logs.clone().unwrap_or_default();
+        keys::object_key(Kind::Pod, &logs.namespace, &logs.pod)?;
+        let node = keys::object_key(Kind::Node, "", &request.node)?;
+        let question = self.question(&logs.namespace, Question::Logs(request)).await?;
+        Ok(log_chunks(self.open(Party::user(user), &node, question).await?))
+    }
+
+    /// Adds the uid that the namespace has now. So a new namespace of the same name gets nothing of the old one.
+    async fn question(&self, namespace: &str, question: Question) -> Result<KeptLogsQuestion, ApiError> {
+        let key = keys::object_key(Kind::Namespace, "", namespace)?;
+        let bytes = question.encoded_len();
+        if bytes > MAX_REQUEST_BYTES {
+            let problem = format!("the names in the request have {bytes} bytes, want at most {MAX_REQUEST_BYTES}");
+            return Err(ApiError::Invalid(problem));
+        }
+        self.registry.catch_up().await?;
+        let found = self.registry.cache.get(Kind::Namespace, &key);
+        let found = found.ok_or(ApiError::NotFound { kind: Kind::Namespace, key })?;
+        Ok(KeptLogsQuestion { namespace_uid: found.outline.uid.to_string(), question: Some(question) })
+    }
+
+    async fn open(&self, party: Party, node: &str, question: KeptLogsQuestion) -> Result<Tunnel, ApiError> {
+        self.tunnels.open_for(party, node, open_stream::Request::KeptLogs(question), "").await
+    }
+
+    /// Returns the node's name with its answer, or with the reason why there is none.
+    async fn ask(
+        &self,
+        party: Party,
+        node: String,
+        question: KeptLogsQuestion,
+        deadline: Instant,
+    ) -> (String, Result<GonePodList, String>) {
+        if Instant::now() >= deadline {
+            return (node, Err("other nodes have used up the time of the search".to_owned()));
+        }
+        let answer = async {
+            let list_in = |frame| if let Frame::GonePods(list) = frame { Some(list) } else { None };
+            let list = self.open(party, &node, question).await?.last_answer(list_in).await?;
+            list.ok_or_else(|| Status::unavailable("its stream has ended without an answer"))
+        };
+        let answer = match timeout_at(deadline.min(Instant::now() + NODE_TIMEOUT), Box::pin(answer)).await {
+            Ok(answer) => answer.map_err(|status| status.message().to_owned()),
+            Err(_) => Err("it did not answer in time".to_owned()),
+        };
+        (node, answer)
+    }
+}
+
+/// A node must not answer in the name of another node, with other pods than the wanted ones, or with too much.
+fn add_answer(all: &mut GonePodList, request: &FindGonePodsRequest, node: &str, answer: GonePodList) {
+    for mut pod in answer.pods {
+        node.clone_into(&mut pod.node);
+        if pod.namespace == request.namespace && request.selects(&pod) && pod.encoded_len() <= MAX_RECORD_BYTES {
+            all.pods.push(pod);
+        }
+    }
+    all.omitted = all.omitted.saturating_add(answer.omitted);
+    all.shorten();
+}
+
+#[cfg(test)]
+mod tests {
+    use minipod_proto::v1::{GonePod, Time};
+
+    use super::*;
+
+    #[test]
+    fn the_answers_of_a_thousand_nodes_become_one_short_list() {
+        let request = FindGonePodsRequest { namespace: "shop".into(), pod: "db-0".into(), workload: String::new() };
+        let mut all = GonePodList::default();
+        for number in 0..1_000 {
+            let pod = GonePod {
+                namespace: "shop".into(),
+                name: "db-0".into(),
+                node: "forged".into(),
+                has_failed: number == 7,
+                removed_at: Some(Time::from_unix(number, 0)),
+                ..GonePod::default()
+            };
+            let pods = vec![
+                GonePod { namespace: "other".into(), ..pod.clone() },
+                GonePod { name: "db-1".into(), ..pod.clone() },
+                GonePod { message: "x".repeat(MAX_RECORD_BYTES), ..pod.clone() },
+                pod,
+            ];
+            add_answer(&mut all, &request, &number.to_string(), GonePodList { pods, omitted: 1, ..Default::default() });
+        }
+        let nodes: Vec<String> = all.pods.into_iter().map(|pod| pod.node).collect();
+        assert_eq!(nodes, (900..1_000).rev().chain([7]).map(|number| number.to_string()).collect::<Vec<_>>());
+        assert_eq!(all.omitted, 1_899);
+    }
+}

@@ -1,0 +1,69 @@
+//! Tells a node the facts that it needs to keep the logs of gone pods: the uid of each pod's namespace, the pod's top
+//! workload, and which namespaces are gone.
+
+use std::sync::Arc;
+
+use minipod_apiserver_cache::{Cache, Cut, Delivery, Filter, Subscription, entry::CachedObject, wire::EncodedMessage};
+use minipod_apiserver_storage::error::ApiError;
+use minipod_decisions::owner::top_workload;
+use minipod_proto::{
+    Kind, features, kept_logs,
+    v1::{PodOrigins, ServerMessage, pod_origins::Origin, server_message, watch_event::Type},
+};
+
+/// The part of one session that sends [`PodOrigins`]. It remembers no pod.
+pub(super) struct AgentOrigins {
+    cache: Arc<Cache>,
+    namespaces: Subscription,
+}
+
+/// Whether the agent of this Node keeps logs.
+pub(crate) fn keeps_logs(node: &CachedObject) -> bool {
+    let object = node.object.peek();
+    object.as_node().is_some_and(|node| node.status().declared_features.iter().any(|name| name == features::KEPT_LOGS))
+}
+
+impl AgentOrigins {
+    /// `None` if the node keeps no logs.
+    pub(super) fn new(cache: &Arc<Cache>, node: &str) -> Result<Option<AgentOrigins>, ApiError> {
+        if !cache.get(Kind::Node, node).is_some_and(|entry| keeps_logs(&entry)) {
+            return Ok(None);
+        }
+        let filter = Filter::parse(Kind::Namespace, "", "", "")?;
+        let namespaces = cache.subscribe(Kind::Namespace, filter, cache.revision())?.without_bookmarks();
+        Ok(Some(AgentOrigins { cache: Arc::clone(cache), namespaces }))
+    }
+
+    /// The message that comes before these events of the node's pods.
+    pub(super) fn before(&self, deliveries: &[Delivery], is_snapshot: bool) -> Option<EncodedMessage> {
+        let added = deliveries.iter().filter(|delivery| delivery.kind == Type::Added);
+        let pods = added.filter_map(|delivery| self.origin_of(delivery.entry.as_ref()?)).collect();
+        let all = if is_snapshot { self.cache.all(Kind::Namespace) } else { Vec::new() };
+        let all_namespaces = all.iter().map(|namespace| namespace.outline.uid.to_string()).collect();
+        message(PodOrigins { pods, all_namespaces, gone_namespaces: Vec::new() })
+    }
+
+    /// Waits for a change of the namespaces, and returns the message for it. Cancel safe.
+    pub(super) async fn next(&mut self) -> Result<Option<EncodedMessage>, Cut> {
+        let deleted = self.namespaces.next().await?.into_iter().filter(|delivery| delivery.kind == Type::Deleted);
+        let gone_namespaces = deleted.filter_map(|delivery| Some(delivery.entry?.outline.uid.to_string())).collect();
+        Ok(message(PodOrigins { gone_namespaces, ..PodOrigins::default() }))
+    }
+
+    fn origin_of(&self, pod: &CachedObject) -> Option<Origin> {
+        let namespace = self.cache.get(Kind::Namespace, pod.namespace())?;
+        // The session may lag behind the cache. If the pod is gone by now, the name may belong to a new namespace.
+        self.cache.get(Kind::Pod, &pod.key).filter(|now| now.outline.uid == pod.outline.uid)?;
+        let top = pod.outline.has_owners.then(|| top_workload(pod.object.peek_head().meta(), &*self.cache)).flatten();
+        Some(Origin {
+            pod_uid: pod.outline.uid.to_string(),
+            namespace_uid: namespace.outline.uid.to_string(),
+            workload: top.map(|owner| kept_logs::workload(&owner.kind, &owner.name)).unwrap_or_default(),
+        })
+    }
+}
+
+fn message(origins: PodOrigins) -> Option<EncodedMessage> {
+    let message = (origins != PodOrigins::default()).then_some(server_message::Message::PodOrigins(origins))?;
+    Some(EncodedMessage::Plain(Box::new(ServerMessage { message: Some(message) })))
+}
