@@ -23,12 +23,14 @@
 //! | `program` | reads the flags |
 //! | `serve` | opens the store and the ports, and starts the tasks |
 //! | `tasks` | the background work, such as noticing silent nodes and emptying deleted namespaces |
+//! | `problems` | keeps the list of problems, and shows each user a part of it |
 //! | `controller_manager` | runs the controllers on their queues, and performs the plans for Deployments and the like |
 //!
 //! Each watch and each session has a task of its own. A tunnel and a relay have one for each direction.
 #![forbid(unsafe_code)]
 
 pub mod controller_manager;
+pub mod problems;
 pub mod program;
 pub mod serve;
 pub mod tasks;

@@ -101,6 +101,8 @@ impl Action {
             (Some(Needs::Login), true) => match path {
                 "/minipod.v1.Identities/WhoAmI" => of_review(Review::SelfSubject),
                 "/minipod.v1.Identities/CanI" => of_review(Review::SelfSubjectAccess),
+                // The answer tells of objects of many kinds.
+                "/minipod.v1.Problems/List" => Action::Objects(vec![Right::new("list", "*", "*")]),
                 _ => Action::Objects(Vec::new()),
             },
             _ => return None,

@@ -16,15 +16,15 @@ use minipod_apiserver_storage::{error::ApiError, keys};
 use minipod_apiserver_write::chain::WriteChain;
 use minipod_component_base::{grpc_service, lock};
 use minipod_proto::{
-    Kind, Resource,
+    Kind, Resource, defaults,
     v1::{
-        ExplainRequest, Explanation, FitRequest, FitResponse, Pod, SchedulerMessage, SchedulerQuestion,
+        ExplainRequest, Explanation, FitRequest, FitResponse, Pod, SchedulerMessage, SchedulerQuestion, Time,
         explaining_server::Explaining,
         scheduler_message::{Failure, Message},
         scheduler_question::{Explain, Question},
     },
 };
-use tokio::sync::{mpsc, oneshot};
+use tokio::sync::{mpsc, oneshot, watch};
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Code, Request, Response, Status, Streaming};
 
@@ -49,9 +49,23 @@ pub struct ExplainingApi {
     schedulers: Arc<Schedulers>,
 }
 
+/// The connection between this server and the default schedulers.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub enum SchedulerLink {
+    /// None has connected yet. It may use other API servers, or Kubernetes' API.
+    #[default]
+    Unknown,
+    /// At least one has an open stream.
+    Connected,
+    /// The stream of the last one has ended at this time.
+    LeftAt(Time),
+}
+
 /// The schedulers that have an open stream to this server.
 #[derive(Default)]
 struct Schedulers {
+    /// Changes only while `streams` is locked.
+    link: watch::Sender<SchedulerLink>,
     ids: AtomicU64,
     streams: Mutex<BTreeMap<u64, Scheduler>>,
 }
@@ -74,8 +88,19 @@ impl Schedulers {
         if streams.len() >= STREAMS {
             return Err(ApiError::TooLarge(format!("{STREAMS} schedulers have streams here already")));
         }
+        if name == defaults::SCHEDULER {
+            self.link.send_replace(SchedulerLink::Connected);
+        }
         streams.insert(stream, Scheduler { name, questions, waiting: HashMap::new() });
         Ok((stream, receiver))
+    }
+
+    fn leave(&self, stream: u64) {
+        let mut streams = lock(&self.streams);
+        let is_default = |scheduler: &Scheduler| scheduler.name == defaults::SCHEDULER;
+        if streams.remove(&stream).as_ref().is_some_and(is_default) && !streams.values().any(is_default) {
+            self.link.send_replace(SchedulerLink::LeftAt(minipod_clock::now().into()));
+        }
     }
 
     /// Passes an answer to its caller, if the caller still waits.
@@ -135,9 +160,9 @@ impl Schedulers {
 }
 
 impl ExplainingApi {
-    /// Makes the service.
-    pub fn new(chain: Arc<WriteChain>) -> ExplainingApi {
-        ExplainingApi { chain, schedulers: Arc::default() }
+    /// Makes the service, which keeps `link` up to date.
+    pub fn new(chain: Arc<WriteChain>, link: watch::Sender<SchedulerLink>) -> ExplainingApi {
+        ExplainingApi { chain, schedulers: Arc::new(Schedulers { link, ..Schedulers::default() }) }
     }
 
     /// The pod as the API server would create it. This creates nothing.
@@ -229,7 +254,7 @@ impl ExplainingApi {
             while let Ok(Some(SchedulerMessage { id, message: Some(message) })) = inbound.message().await {
                 schedulers.deliver(stream, id, message);
             }
-            lock(&schedulers.streams).remove(&stream);
+            schedulers.leave(stream);
         });
         Ok(Response::new(ReceiverStream::new(receiver)))
     }

@@ -11,6 +11,7 @@ use clap::Parser;
 use minipod_apiserver_auth::{audit::AuditArgs, door::PlainRule, oidc::OidcArgs};
 use minipod_apiserver_cache::Limits;
 use minipod_apiserver_pki as pki;
+use minipod_apiserver_problems::Patience;
 use minipod_apiserver_storage::{DEFAULT_MAX_OPS, EMBEDDED_MAX_OPS};
 use minipod_component_base::ip;
 use minipod_proto::quantity::Quantity;
@@ -138,6 +139,9 @@ pub struct Args {
     /// How long a node may be silent before it counts as not ready: for example 15s, 500ms or 2m.
     #[arg(long, env = "MINIPOD_NODE_GRACE", default_value = "15s", value_parser = duration)]
     node_grace: Duration,
+    /// For tests: divides the times for which bad states must last before they are problems.
+    #[arg(long, env = "MINIPOD_PROBLEM_HASTE", hide = true, default_value_t = 1, value_parser = clap::value_parser!(u32).range(1..))]
+    problem_haste: u32,
     #[command(flatten)]
     audit: AuditArgs,
     #[command(flatten)]
@@ -188,6 +192,7 @@ impl Args {
             settings,
             controller_tasks: crate::controller_manager::TASKS_AT_ONCE,
             node_grace: self.node_grace,
+            problem_patience: Patience::divided_by(self.problem_haste),
             keep_history: Some(self.keep_history).filter(|keep| !keep.is_zero()),
             audit: self.audit.clone(),
             oidc: self.oidc.clone(),

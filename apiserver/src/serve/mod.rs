@@ -47,7 +47,7 @@ use minipod_apiserver_auth::{
 use minipod_apiserver_binding::Binder;
 use minipod_apiserver_cache::{Cache, feed};
 use minipod_apiserver_claim_data as claim_data;
-use minipod_apiserver_grpc::usage::UsageApi;
+use minipod_apiserver_grpc::{explaining::SchedulerLink, usage::UsageApi};
 use minipod_apiserver_images::{ImageKeepers, ImageUpkeep};
 use minipod_apiserver_ingress::table::GatewayTable;
 use minipod_apiserver_members::{Members, cluster_keys::Keeper};
@@ -82,9 +82,11 @@ pub use join::JoinFlags;
 
 use crate::{
     controller_manager::{Controller, Controllers, QueueMetrics, SetupController, runner},
+    problems::{ProblemFinder, ProblemSources, register_metric},
     tasks::{
         self,
         accounts::AccountController,
+        alarms::AlarmsTask,
         api_endpoints::ApiEndpointController,
         api_services::ApiServiceController,
         budgets::BudgetController,
@@ -92,6 +94,7 @@ use crate::{
         claims::ClaimRemovalController,
         contact::ContactTask,
         credentials::CredentialController,
+        data_facts::{DataFactsTask, OwnFailures},
         images::ImageController,
         moving_addresses::AddressController,
         namespaces::NamespaceController,
@@ -127,6 +130,11 @@ struct Parts {
     addresses: watch::Sender<Option<minipod_proto::v1::MovingAddresses>>,
     /// The newest table of the gateway.
     gateway: watch::Sender<Option<Arc<GatewayTable>>>,
+    /// The newest facts about the store, the API servers and the certificates.
+    data_facts: watch::Sender<Arc<minipod_apiserver_problems::data::DataFacts>>,
+    own_failures: Arc<OwnFailures>,
+    scheduler_link: watch::Sender<SchedulerLink>,
+    problems: Arc<ProblemFinder>,
     /// Takes the name of each node whose session begins.
     begun_sessions: mpsc::Sender<String>,
     chain: Arc<WriteChain>,
@@ -204,7 +212,20 @@ async fn start_parts(config: Config, shutdown: Shutdown) -> Result<Running, Star
     let image_keepers = ImageKeepers::new(&registry, &tunnels);
     let claim_data = claim_data::Cluster::new(&chain, &image_keepers, &sessions, &keeper, config.node_grace);
     let (begun_sessions, new_sessions) = mpsc::channel(BEGUN_SESSIONS);
+    let data_facts = watch::Sender::default();
+    let scheduler_link = watch::Sender::default();
+    let problems = ProblemFinder::new(ProblemSources {
+        cache: Arc::clone(&registry.cache),
+        data: data_facts.subscribe(),
+        scheduler: scheduler_link.subscribe(),
+        patience: config.problem_patience,
+    });
+    register_metric(&metrics, Arc::clone(&problems));
     let parts = Parts {
+        scheduler_link,
+        problems,
+        data_facts,
+        own_failures: Arc::default(),
         addresses: watch::Sender::new(None),
         gateway: watch::Sender::new(None),
         begun_sessions,
@@ -336,11 +357,28 @@ impl Parts {
         let url = config.secure.map(|_| format!("https://{}", self.sessions.identity().secure));
         let (keeper, settings) = (Arc::clone(&self.keeper), self.registry.settings.clone());
         let hosts = config.hosts(settings.clone());
-        tasks::spawn(tasks::pki::run(keeper, settings, hosts, self.addresses.subscribe(), url), shutdown);
+        let failures = Arc::clone(&self.own_failures);
+        tasks::spawn(tasks::pki::run(keeper, settings, hosts, self.addresses.subscribe(), url, failures), shutdown);
         if config.secure.is_some() {
             tasks::spawn(tasks::logins::run(Arc::clone(&self.keeper), self.sessions.watch_servers()), shutdown);
         }
         tasks::spawn(tasks::pki::follow_keys(Arc::clone(&self.keeper)), shutdown);
+    }
+
+    fn data_facts_task(&self, config: &Config) -> DataFactsTask {
+        DataFactsTask {
+            registry: Arc::clone(&self.registry),
+            sessions: Arc::clone(&self.sessions),
+            members: self.members.clone(),
+            own_failures: Arc::clone(&self.own_failures),
+            pki: self.pki.clone(),
+            gateway: self.gateway.subscribe(),
+            member_certificate: match &config.store {
+                StoreAt::Replica(replica) => replica.tls.as_ref().map(|files| files.cert.clone()),
+                StoreAt::Etcd(_) | StoreAt::Embedded(_) => None,
+            },
+            facts: self.data_facts.clone(),
+        }
     }
 
     /// The server is healthy while the cache follows the store. It is ready if the store also has space for new
@@ -366,9 +404,18 @@ impl Parts {
         tokio::spawn(feed::follow(cache(), storage(), shutdown.clone()));
         tasks::spawn(tasks::settings::run(registry(), sessions(), recorder(), config.settings.clone()), shutdown);
         let (members, grace) = (self.members.clone(), config.node_grace);
-        let contact = ContactTask { registry: registry(), sessions: sessions(), members, recorder: recorder(), grace };
+        let own_failures = Arc::clone(&self.own_failures);
+        let contact = ContactTask {
+            registry: registry(),
+            sessions: sessions(),
+            members,
+            recorder: recorder(),
+            own_failures,
+            grace,
+        };
         tokio::spawn(contact.run(shutdown.clone()));
         tasks::spawn(tasks::space::run(Arc::clone(&self.registry.space), self.members.clone()), shutdown);
+        tasks::spawn(self.data_facts_task(config).run(grace), shutdown);
         tasks::spawn(tasks::namespaces::prepare(chain()), shutdown);
         tasks::spawn(tasks::refused_nodes::run(registry(), Arc::clone(&self.chain.access)), shutdown);
         tasks::spawn(registry().keep_storage_index(), shutdown);
@@ -379,9 +426,15 @@ impl Parts {
         tasks::spawn(tasks::gateway::run(chain(), self.gateway.clone()), shutdown);
         tasks::spawn(tasks::events::run(chain(), queue), shutdown);
         tasks::spawn(tasks::health::run(reporter, cache()), shutdown);
+        tasks::spawn(Arc::clone(&self.problems).run(), shutdown);
+        let (tunnels, problems) = (Arc::clone(&self.tunnels), Arc::clone(&self.problems));
+        let alarms =
+            AlarmsTask { registry: registry(), tunnels, problems, identity: sessions().identity().clone(), grace };
+        tasks::spawn(Arc::new(alarms).run(), shutdown);
         tasks::spawn(tasks::memory::run(cache()), shutdown);
         if let Some(schedule) = config.snapshots.clone() {
-            tasks::spawn(tasks::snapshots::run(schedule, Arc::clone(&self.keeper), recorder()), shutdown);
+            let failures = Arc::clone(&self.own_failures);
+            tasks::spawn(tasks::snapshots::run(schedule, Arc::clone(&self.keeper), recorder(), failures), shutdown);
         }
         if let Some(keep) = config.keep_history {
             tasks::spawn(tasks::compaction::run(storage(), cache(), keep), shutdown);

@@ -15,6 +15,7 @@ mod oidc;
 mod outdated_logins;
 mod pods;
 mod policies;
+mod problems;
 mod protocol;
 mod reviews;
 mod roles;

@@ -162,6 +162,7 @@ pub fn config(etcd: &Etcd) -> Config {
         settings: Chosen { named: Setting::ALL.into(), ..Chosen::default() },
         controller_tasks: minipod_apiserver::controller_manager::TASKS_AT_ONCE,
         node_grace: Duration::from_secs(600),
+        problem_patience: minipod_apiserver_problems::Patience::USUAL,
         keep_history: None,
         audit: Default::default(),
         oidc: Default::default(),

@@ -1,0 +1,153 @@
+//! Shares one survey among requests, scrapes and subscribers. Without them, nothing runs and nothing is kept.
+
+use std::{
+    sync::{Arc, Mutex},
+    time::Duration,
+};
+
+use minipod_apiserver_cache::Cache;
+use minipod_component_base::lock;
+use tokio::{
+    sync::{Notify, watch},
+    time::{sleep, timeout},
+};
+
+use super::survey::{FoundProblems, ProblemSources, Survey};
+
+/// A survey stays for this time after its last use, so that the next scrape or request reads only the changes. It is
+/// longer than the wait for a state without a stored start.
+const KEEP_UNUSED: Duration = Duration::from_secs(900);
+/// The shortest time between two looks for subscribers. It joins the changes that belong together.
+const GATHER: Duration = Duration::from_secs(1);
+
+/// A list, and the time for which it stands unless an object or a fact changes.
+type Lasting = (Arc<FoundProblems>, Duration);
+
+/// Finds the problems of the cluster in this server's cache.
+pub struct ProblemFinder {
+    sources: ProblemSources,
+    /// Locked during a whole look.
+    survey: Mutex<Option<Survey>>,
+    /// Requests wait here during a look, so that each of them needs no thread of its own.
+    turn: tokio::sync::Mutex<()>,
+    subscribers: watch::Sender<Option<Arc<FoundProblems>>>,
+    used: Notify,
+}
+
+impl ProblemFinder {
+    pub(crate) fn new(sources: ProblemSources) -> Arc<ProblemFinder> {
+        let (survey, turn, used) = Default::default();
+        Arc::new(ProblemFinder { sources, survey, turn, subscribers: watch::Sender::new(None), used })
+    }
+
+    pub(super) fn cache(&self) -> &Cache {
+        &self.sources.cache
+    }
+
+    /// Follows the list. The value is `None` until the first look. The finder works as long as a receiver exists.
+    pub fn subscribe(&self) -> watch::Receiver<Option<Arc<FoundProblems>>> {
+        let receiver = self.subscribers.subscribe();
+        self.used.notify_one();
+        receiver
+    }
+
+    /// The present list. A look, if one is due, runs on another thread.
+    pub(super) async fn current(self: &Arc<Self>) -> Lasting {
+        let _turn = self.turn.lock().await;
+        if let Some(lasting) = self.survey.try_lock().ok().and_then(|survey| self.still_standing(survey.as_ref())) {
+            return lasting;
+        }
+        let finder = Arc::clone(self);
+        tokio::task::spawn_blocking(move || finder.current_blocking()).await.unwrap_or_else(|error| {
+            let doubts = vec![format!("the search for problems has failed: {error}")];
+            (Arc::new(FoundProblems { doubts, ..FoundProblems::default() }), KEEP_UNUSED)
+        })
+    }
+
+    /// The present list. A look, if one is due, runs on this thread.
+    pub(super) fn current_blocking(&self) -> Lasting {
+        let mut kept = lock(&self.survey);
+        self.still_standing(kept.as_ref()).unwrap_or_else(|| {
+            let survey = Survey::look(&self.sources, kept.take());
+            let survey = kept.insert(survey);
+            (Arc::clone(&survey.found), survey.lasts(&self.sources))
+        })
+    }
+
+    /// Counts as a use of the survey. `None` if a look is due.
+    fn still_standing(&self, survey: Option<&Survey>) -> Option<Lasting> {
+        self.used.notify_one();
+        let lasting = survey.map(|survey| (Arc::clone(&survey.found), survey.lasts(&self.sources)));
+        lasting.filter(|(_, lasts)| !lasts.is_zero())
+    }
+
+    /// Serves the subscribers, and frees a survey that nobody uses.
+    pub(crate) async fn run(self: Arc<Self>) {
+        loop {
+            if timeout(KEEP_UNUSED, self.used.notified()).await.is_err() {
+                *lock(&self.survey) = None;
+                self.used.notified().await;
+            }
+            // `closed` ends at once if there is no subscriber. A look goes on when `follow` is dropped.
+            tokio::select! {
+                biased;
+                () = self.subscribers.closed() => {}
+                () = self.follow() => {}
+            }
+            self.subscribers.send_replace(None);
+        }
+    }
+
+    async fn follow(self: &Arc<Self>) {
+        let (mut data, mut scheduler) = (self.sources.data.clone(), self.sources.scheduler.clone());
+        loop {
+            let revision = self.cache().revision();
+            let (found, lasts) = self.current().await;
+            self.subscribers.send_if_modified(|told| told.replace(Arc::clone(&found)) != Some(found));
+            let due = sleep(lasts);
+            sleep(GATHER).await;
+            // All arms are cancel safe. A wake-up costs little, because only a change for the rules causes a look.
+            tokio::select! {
+                () = due => {}
+                () = self.cache().passed(revision) => {}
+                Ok(()) = data.changed() => {}
+                Ok(()) = scheduler.changed() => {}
+            }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use minipod_apiserver_cache::Limits;
+    use minipod_apiserver_grpc::explaining::SchedulerLink;
+    use minipod_apiserver_problems::Patience;
+    use minipod_component_base::metrics::Registry;
+
+    use super::*;
+
+    #[tokio::test]
+    async fn users_share_a_look_until_a_fact_changes() {
+        let (data, scheduler) = (watch::Sender::default(), watch::Sender::default());
+        let cache = Cache::new(Limits::default(), &Registry::default());
+        let (patience, data) = (Patience::USUAL, data.subscribe());
+        let finder = ProblemFinder::new(ProblemSources { cache, data, scheduler: scheduler.subscribe(), patience });
+        tokio::spawn(Arc::clone(&finder).run());
+        tokio::task::yield_now().await;
+        assert!(lock(&finder.survey).is_none(), "nobody has asked");
+
+        let mut subscriber = finder.subscribe();
+        let told = subscriber.wait_for(Option::is_some).await.expect("the finder lives").clone().expect("a list");
+        assert!(!told.is_certain(), "the cache is empty");
+        assert!(Arc::ptr_eq(&told, &finder.current().await.0));
+
+        scheduler.send_replace(SchedulerLink::Connected);
+        let looks_again = async {
+            while subscriber.borrow().as_ref().is_some_and(|newest| Arc::ptr_eq(newest, &told)) {
+                sleep(Duration::from_millis(20)).await;
+            }
+        };
+        timeout(Duration::from_secs(50), looks_again).await.expect("a new look");
+        assert!(!subscriber.has_changed().expect("the finder lives"), "the list is the same");
+    }
+}

@@ -1,0 +1,23 @@
+//! Keeps the list of problems, and shows it. The rules are in `minipod_apiserver_problems`, and
+//! `docs/design/problems.md` has the reasons.
+//!
+//! | file | what it does |
+//! |---|---|
+//! | `survey.rs` | passes the changes of the cache to the rules, and says when a new look is due |
+//! | `finder.rs` | shares one survey among requests, scrapes and subscribers |
+//! | `visible.rs` | decides which problems a user may see |
+//! | `service.rs` | is the gRPC service Problems |
+//! | `metric.rs` | counts the problems for `/metrics` |
+
+mod finder;
+mod metric;
+mod service;
+mod survey;
+mod visible;
+
+pub use finder::ProblemFinder;
+pub(crate) use metric::register_metric;
+pub(crate) use service::ProblemsApi;
+pub use survey::FoundProblems;
+pub(crate) use survey::ProblemSources;
+pub use visible::in_namespace;

@@ -1,0 +1,71 @@
+//! The service Problems. It reads only the cache, so it also answers while the store has no majority.
+
+use std::sync::Arc;
+
+use minipod_apiserver_auth::{Access, Caller};
+use minipod_apiserver_storage::{error::ApiError, keys};
+use minipod_component_base::grpc_service;
+use minipod_proto::{
+    Kind,
+    v1::{ListProblemsRequest, ProblemList, problems_server::Problems},
+};
+use tonic::{Request, Response, Status};
+
+use super::{ProblemFinder, visible::Viewer};
+
+/// The service Problems.
+pub struct ProblemsApi {
+    pub finder: Arc<ProblemFinder>,
+    pub access: Arc<Access>,
+}
+
+grpc_service! {
+    impl Problems for ProblemsApi {
+        fn list(ListProblemsRequest) -> ProblemList;
+    }
+}
+
+impl ProblemsApi {
+    async fn list(&self, request: Request<ListProblemsRequest>) -> Result<Response<ProblemList>, Status> {
+        let (caller, policy, cache) = (Caller::of(&request), self.access.roles.policy(), self.finder.cache());
+        let namespace = request.into_inner().namespace;
+        if !namespace.is_empty() {
+            keys::check_name("namespace", &namespace)?;
+        }
+        let viewer = Viewer { policy: &policy, user: &caller.user, namespace: &namespace };
+        self.admit(&viewer)?;
+        let (found, _) = self.finder.current().await;
+        let list = viewer.select(&found.problems);
+        if list.problems.is_empty() && cache.revision() == 0 {
+            // The client then tries its next API server.
+            let why = cache.trouble().unwrap_or_default();
+            return Err(Status::unavailable(format!("this API server has not read its store yet: {why}")));
+        }
+        if list.problems.is_empty() && !namespace.is_empty() && !cache.has(Kind::Namespace, &namespace) {
+            return Err(ApiError::NotFound { kind: Kind::Namespace, key: namespace }.into());
+        }
+        Ok(Response::new(ProblemList {
+            doubts: found.doubts.iter().cloned().chain(viewer.doubt_about(&found.unproven)).collect(),
+            now: Some(minipod_clock::now().into()),
+            lacks_alarm_target: viewer.may_list(Kind::AlarmTarget, "") && cache.count(Kind::AlarmTarget) == 0,
+            ..list
+        }))
+    }
+
+    /// Refuses a user who may list no pods, because an empty list would look like a healthy cluster.
+    fn admit(&self, viewer: &Viewer) -> Result<(), Status> {
+        let Viewer { user, namespace, .. } = *viewer;
+        if user.node_name().is_some() {
+            return Err(Status::permission_denied(format!("user {:?} cannot list problems: it is a node", user.name)));
+        }
+        let mut namespaces =
+            namespace.is_empty().then(|| self.finder.cache().all(Kind::Namespace)).into_iter().flatten();
+        if viewer.may_list(Kind::Pod, namespace) || namespaces.any(|entry| viewer.may_list(Kind::Pod, &entry.key)) {
+            return Ok(());
+        }
+        let place =
+            if namespace.is_empty() { "any namespace".to_owned() } else { format!("the namespace {namespace}") };
+        let message = format!("user {:?} cannot list problems: it may not list pods in {place}", user.name);
+        Err(Status::permission_denied(message))
+    }
+}

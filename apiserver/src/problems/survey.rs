@@ -1,0 +1,179 @@
+//! Passes the changes of the cache to the rules, and says when a new look is due.
+//!
+//! A survey does not follow the cache, because the changes that wait for a follower keep decoded pods in memory. It
+//! compares revisions instead. So it costs the cache's feed nothing, and reads an object once however often it changes.
+
+use std::{
+    sync::Arc,
+    time::{Duration, Instant},
+};
+
+use minipod_apiserver_cache::{Cache, entry::CachedObject};
+use minipod_apiserver_grpc::explaining::SchedulerLink;
+use minipod_apiserver_problems::{
+    ClusterFacts, Patience, ProblemId, ProblemKind, ProblemReport, ProblemTracker, data::DataFacts,
+};
+use minipod_clock::Timers;
+use minipod_proto::{Kind, v1::Problem};
+use nix::time::{ClockId, clock_gettime};
+use tokio::sync::watch;
+
+/// The pause after a look is this many times its CPU time. So the looks take at most 2 % of a core.
+const PAUSE_FACTOR: u32 = 50;
+/// The longest pause after a look. It is the most by which a list can be behind the cache.
+const MAX_PAUSE: Duration = Duration::from_secs(60);
+/// Nothing announces a jump of the clock, so a survey compares the clock this often.
+const CLOCK_CHECK: Duration = Duration::from_secs(60);
+/// Nothing announces the return of the store either.
+const STORE_CHECK: Duration = Duration::from_secs(2);
+
+/// The result of one look.
+#[derive(Debug, Default, PartialEq)]
+pub struct FoundProblems {
+    /// All problems. The most severe come first, and then the oldest.
+    pub problems: Vec<Problem>,
+    /// The sorted ids of the states that have not lasted long enough, or that another problem hides. If such a state
+    /// was a problem before, then that problem has not ended.
+    pub undecided: Vec<String>,
+    /// The part of `undecided` that has no stored start, and is older than the survey. It may have lasted for days.
+    pub unproven: Vec<ProblemId>,
+    /// The reasons why problems may be missing, or may have ended.
+    pub doubts: Vec<String>,
+}
+
+impl FoundProblems {
+    /// Whether the list is complete and up to date.
+    #[must_use]
+    pub fn is_certain(&self) -> bool {
+        self.doubts.is_empty()
+    }
+
+    fn of(report: &ProblemReport, inputs: &LookInputs) -> FoundProblems {
+        let is_store_down = report.problems.iter().any(|problem| problem.id.kind == ProblemKind::StoreDown);
+        let doubt = if !inputs.is_filled {
+            Some("this API server has not read its store yet")
+        } else if inputs.is_cut_off || is_store_down {
+            Some("the store does not work, so this API server knows only the last state")
+        } else if !report.is_settled {
+            Some("this API server has just started, or its clock has jumped")
+        } else {
+            None
+        };
+        let mut problems: Vec<Problem> = report.problems.iter().map(|problem| problem.to_message()).collect();
+        // A cache that is not filled yet may show the objects of the past.
+        problems.retain(|problem| inputs.is_filled || Kind::from_name(&problem.object_kind).is_none());
+        let mut undecided: Vec<String> = report.undecided.iter().map(ToString::to_string).collect();
+        undecided.sort_unstable();
+        let doubts = doubt.into_iter().map(str::to_owned).collect();
+        FoundProblems { problems, undecided, unproven: report.unproven.clone(), doubts }
+    }
+}
+
+/// The parts of the server that the rules read.
+pub struct ProblemSources {
+    pub cache: Arc<Cache>,
+    pub data: watch::Receiver<Arc<DataFacts>>,
+    pub scheduler: watch::Receiver<SchedulerLink>,
+    pub patience: Patience,
+}
+
+/// While these stay equal, only the time changes the result of a look.
+#[derive(PartialEq)]
+struct LookInputs {
+    is_filled: bool,
+    is_cut_off: bool,
+    steady_since_ms: i64,
+    /// The revision of the last change of an object that the rules read.
+    changed_at: i64,
+    data: Arc<DataFacts>,
+    scheduler: SchedulerLink,
+}
+
+impl LookInputs {
+    fn read(sources: &ProblemSources, timers: Timers) -> LookInputs {
+        let cache = &sources.cache;
+        let changes = all_kinds().filter(|kind| ProblemTracker::follows(*kind)).map(|kind| cache.changed_at(kind));
+        let changed_at = changes.max().unwrap_or(0);
+        LookInputs {
+            is_filled: cache.revision() > 0,
+            is_cut_off: cache.trouble().is_some(),
+            steady_since_ms: timers.steady_since_ms,
+            changed_at,
+            data: Arc::clone(&sources.data.borrow()),
+            scheduler: *sources.scheduler.borrow(),
+        }
+    }
+
+    fn facts(&self) -> ClusterFacts {
+        let (has_scheduler, scheduler_left_at) = match self.scheduler {
+            SchedulerLink::Unknown => (None, None),
+            SchedulerLink::Connected => (Some(true), None),
+            SchedulerLink::LeftAt(time) => (Some(false), Some(time)),
+        };
+        ClusterFacts { has_scheduler, scheduler_left_at, data: DataFacts::clone(&self.data) }
+    }
+}
+
+/// The last look, with the memory that makes the next one cheap.
+pub(super) struct Survey {
+    tracker: ProblemTracker,
+    /// The tracker has all changes up to this revision.
+    noted_until: i64,
+    inputs: LookInputs,
+    due_ms: Option<i64>,
+    pause_ends: Instant,
+    pub found: Arc<FoundProblems>,
+}
+
+impl Survey {
+    /// Applies the rules. This may take long in a large cluster, above all without an `earlier` survey.
+    pub fn look(sources: &ProblemSources, earlier: Option<Survey>) -> Survey {
+        let (cache, cpu_before, timers) = (&*sources.cache, thread_cpu_time(), Timers::now());
+        // Both are read before the objects. A change during the look then causes another look.
+        let (inputs, revision) = (LookInputs::read(sources, timers), cache.revision());
+        // The revision goes back if the store is restored from a snapshot.
+        let (mut tracker, noted_until) = match earlier {
+            Some(earlier) if (1..=revision).contains(&earlier.noted_until) => (earlier.tracker, earlier.noted_until),
+            _ => (ProblemTracker::new(sources.patience), 0),
+        };
+        tracker.forget_missing(|kind, key| cache.get(kind, key).is_some_and(|entry| may_be_suspect(&entry)));
+        for kind in all_kinds().filter(|kind| ProblemTracker::notes(*kind) && cache.changed_at(*kind) > noted_until) {
+            for entry in cache.all_where(kind, |entry| entry.revision > noted_until && may_be_suspect(entry)) {
+                tracker.note(kind, &entry.key, Some(&*entry.object.peek()));
+            }
+        }
+        let report = tracker.look(cache, &inputs.facts(), timers);
+        let found = Arc::new(FoundProblems::of(&report, &inputs));
+        let pause = (thread_cpu_time().saturating_sub(cpu_before) * PAUSE_FACTOR).min(MAX_PAUSE);
+        let due_ms = report.look_again_at.map(|time| time.unix_ms());
+        Survey { tracker, noted_until: revision, inputs, due_ms, pause_ends: Instant::now() + pause, found }
+    }
+
+    /// The time for which this survey stands unless an object or a fact changes. Zero: a new look is due.
+    pub fn lasts(&self, sources: &ProblemSources) -> Duration {
+        let timers = Timers::now();
+        let inputs = LookInputs::read(sources, timers);
+        // A list must not seem certain for the rest of a pause after the store has failed.
+        if (inputs.is_filled, inputs.is_cut_off) != (self.inputs.is_filled, self.inputs.is_cut_off) {
+            return Duration::ZERO;
+        }
+        let due_ms = if inputs == self.inputs { self.due_ms.unwrap_or(i64::MAX) } else { timers.now_ms };
+        let until_due = Duration::from_millis(due_ms.saturating_sub(timers.now_ms).try_into().unwrap_or(0));
+        let rest_of_pause = self.pause_ends.saturating_duration_since(Instant::now());
+        until_due.max(rest_of_pause).min(if inputs.is_cut_off { STORE_CHECK } else { CLOCK_CHECK })
+    }
+}
+
+fn all_kinds() -> impl Iterator<Item = Kind> {
+    [Kind::Custom].into_iter().chain(Kind::ALL)
+}
+
+/// False for nearly all pods, which therefore need not be decoded.
+fn may_be_suspect(entry: &CachedObject) -> bool {
+    !entry.outline.is_calm_pod || entry.outline.is_terminating
+}
+
+/// The wall clock would also count the time in which a busy machine runs other threads.
+fn thread_cpu_time() -> Duration {
+    clock_gettime(ClockId::CLOCK_THREAD_CPUTIME_ID).map(Duration::from).unwrap_or_default()
+}

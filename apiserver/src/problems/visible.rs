@@ -1,0 +1,195 @@
+//! Decides which problems a user may see. Pure.
+
+use minipod_apiserver_problems::ProblemId;
+use minipod_identity::{
+    User,
+    rbac::{Policy, Request},
+};
+use minipod_proto::{
+    Kind,
+    v1::{Problem, ProblemList},
+};
+
+/// The most problems in one answer. They take less than 1 MB.
+const MAX_PROBLEMS: usize = 1_000;
+
+/// A user who asks for the problems of one namespace, or for all.
+pub(super) struct Viewer<'a> {
+    pub policy: &'a Policy,
+    pub user: &'a User,
+    /// Empty for all.
+    pub namespace: &'a str,
+}
+
+impl Viewer<'_> {
+    pub fn may_list(&self, kind: Kind, namespace: &str) -> bool {
+        let namespace = if kind.namespaced() { namespace } else { "" };
+        let request = Request::new(self.user, "list", kind.plural());
+        self.policy.allows(&Request { group: kind.group(), namespace, ..request })
+    }
+
+    /// The right of `minictl store status`.
+    fn may_see_store(&self) -> bool {
+        self.policy.allows(&Request { group: "minipod.dev", ..Request::new(self.user, "get", "stores") })
+    }
+
+    fn gets(&self, object_kind: &str, namespace: &str) -> bool {
+        let kind = match object_kind {
+            "Backups" if namespace.is_empty() => Some(Kind::ClusterBackupPlan),
+            "Backups" => Some(Kind::BackupPlan),
+            "Clock" | "Network" | "Scheduler" => Some(Kind::Node),
+            // A custom resource has the problems of its pods.
+            other => Kind::from_name(other).or((!namespace.is_empty()).then_some(Kind::Pod)),
+        };
+        self.asks_for(namespace) && kind.map_or_else(|| self.may_see_store(), |kind| self.may_list(kind, namespace))
+    }
+
+    fn asks_for(&self, namespace: &str) -> bool {
+        self.namespace.is_empty() || self.namespace == namespace
+    }
+
+    /// Whether the user has the rights for the usual problems of the request.
+    fn has_usual_rights(&self) -> bool {
+        let kinds = [Kind::Pod, Kind::Deployment, Kind::PersistentVolumeClaim];
+        kinds.into_iter().all(|kind| self.may_list(kind, self.namespace))
+            && (!self.namespace.is_empty() || (self.may_list(Kind::Node, "") && self.may_see_store()))
+    }
+
+    /// A sentence about the states that the user gets, and that may be problems.
+    pub fn doubt_about(&self, unproven: &[ProblemId]) -> Option<String> {
+        let mut visible = unproven.iter().filter(|id| self.gets(&id.object.kind, &id.object.namespace));
+        let ProblemId { object, kind } = visible.next()?;
+        let others = match visible.count() {
+            0 => String::new(),
+            count => format!(", as may {count} more"),
+        };
+        Some(format!("{object} may have the problem {}{others}; its start is not known", kind.name()))
+    }
+
+    /// The part of all problems that the user gets.
+    pub fn select(&self, all: &[Problem]) -> ProblemList {
+        let mut list = ProblemList { is_partial: !self.has_usual_rights(), ..ProblemList::default() };
+        for problem in all {
+            if self.gets(&problem.object_kind, &problem.namespace) {
+                add(&mut list, || Some(problem.clone()));
+                continue;
+            }
+            list.is_partial |= self.asks_for(&problem.namespace);
+            for namespace in problem.affected_pods.keys() {
+                if self.asks_for(namespace) && self.may_list(Kind::Pod, namespace) {
+                    add(&mut list, || for_team(problem, namespace));
+                }
+            }
+        }
+        list
+    }
+}
+
+fn add(list: &mut ProblemList, problem: impl FnOnce() -> Option<Problem>) {
+    if list.problems.len() < MAX_PROBLEMS {
+        list.problems.extend(problem());
+    } else {
+        list.left_out += 1;
+    }
+}
+
+/// A problem as the team of a namespace sees it. `None` if the problem does not concern the namespace.
+#[must_use]
+pub fn in_namespace(problem: &Problem, namespace: &str) -> Option<Problem> {
+    if problem.namespace == namespace { Some(problem.clone()) } else { for_team(problem, namespace) }
+}
+
+/// A problem of the cluster from which the pods of a namespace suffer. The original cause names the workloads of other
+/// teams, and the original command needs an administrator.
+fn for_team(problem: &Problem, namespace: &str) -> Option<Problem> {
+    let count = *problem.affected_pods.get(namespace)?;
+    let (pods, suffer) = if count == 1 { ("pod", "suffers") } else { ("pods", "suffer") };
+    let (culprit, name) = (problem.object_kind.to_lowercase(), &problem.name);
+    let is_node = problem.object_kind == Kind::Node.name();
+    let selection = if is_node { format!(" --field-selector spec.nodeName={name}") } else { String::new() };
+    Some(Problem {
+        id: format!("{}/{}/{namespace}/{}", problem.kind, problem.object_kind, problem.name),
+        kind: problem.kind.clone(),
+        severity: problem.severity.clone(),
+        object_kind: problem.object_kind.clone(),
+        namespace: namespace.to_owned(),
+        name: problem.name.clone(),
+        since: problem.since,
+        cause: format!(
+            "{count} {pods} of {namespace} {suffer} from a fault of this {culprit}, which an administrator must mend"
+        ),
+        command: format!("minictl get pods -n {namespace}{selection}"),
+        count,
+        affected_pods: [(namespace.to_owned(), count)].into(),
+        ..Problem::default()
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use minipod_identity::{
+        rbac::{ClusterRoleBinding, Objects, RoleBinding, RoleRef, Subject, defaults},
+        user::MASTERS,
+    };
+
+    use super::*;
+
+    fn problem(object_kind: &str, namespace: &str) -> Problem {
+        Problem { object_kind: object_kind.into(), namespace: namespace.into(), ..Problem::default() }
+    }
+
+    fn select(user: &str, namespace: &str, all: &[Problem]) -> ProblemList {
+        with_viewer(user, namespace, |viewer| viewer.select(all))
+    }
+
+    fn with_viewer<T>(user: &str, namespace: &str, ask: impl FnOnce(&Viewer) -> T) -> T {
+        let mut objects = Objects { cluster: defaults(), roles: Vec::new(), bindings: Vec::new() };
+        let view = RoleRef::cluster_role("view");
+        objects.bindings.push(RoleBinding::new("a", "team", view, vec![Subject::user("team")]));
+        objects.cluster.bindings.push(ClusterRoleBinding::new("viewer", "view", vec![Subject::user("viewer")]));
+        let user = User::new(user, (user == "admin").then(|| MASTERS.to_owned()));
+        ask(&Viewer { policy: &Policy::new(&objects), user: &user, namespace })
+    }
+
+    #[test]
+    fn a_user_sees_the_problems_of_the_objects_that_it_may_list() {
+        let affected_pods = [("a".to_owned(), 1), ("b".to_owned(), 2)].into();
+        let lost = Problem { affected_pods, cause: "b/secret-app has no pod".into(), ..problem("Node", "") };
+        let others = [("Store", ""), ("Future", "a"), ("Secret", "a"), ("Deployment", "a"), ("Pod", "b")];
+        let all: Vec<Problem> = [lost].into_iter().chain(others.map(|(kind, home)| problem(kind, home))).collect();
+        for (user, namespace, wanted, is_partial) in [
+            ("admin", "", "Node: Store: Future:a Secret:a Deployment:a Pod:b", false),
+            ("admin", "b", "Node:b Pod:b", false),
+            ("viewer", "", "Node:a Node:b Future:a Deployment:a Pod:b", true),
+            ("viewer", "b", "Node:b Pod:b", false),
+            ("team", "", "Node:a Future:a Deployment:a", true),
+            ("team", "a", "Node:a Future:a Deployment:a", true),
+            ("team", "b", "", true),
+            ("stranger", "", "", true),
+        ] {
+            let list = select(user, namespace, &all);
+            let seen = list.problems.iter().map(|problem| format!("{}:{}", problem.object_kind, problem.namespace));
+            let seen = seen.collect::<Vec<_>>().join(" ");
+            assert_eq!((seen.as_str(), list.is_partial), (wanted, is_partial), "{user} in {namespace:?}");
+        }
+        let of_team = format!("{:?}", select("team", "", &all));
+        assert!(!of_team.contains("secret-app") && !of_team.contains("\"b\""), "{of_team}");
+    }
+
+    #[test]
+    fn a_state_without_a_known_start_is_a_doubt_for_its_own_team() {
+        let ids =
+            ["b/db", "a/web"].map(|key| ProblemId::parse(&format!("NoReadyPod/Deployment/{key}")).expect("an id"));
+        let doubt = |user: &str| with_viewer(user, "", |viewer| viewer.doubt_about(&ids)).unwrap_or_default();
+        assert!(doubt("admin").contains("b/db may have the problem NoReadyPod, as may 1 more;"));
+        assert!(doubt("team").contains("a/web may have the problem NoReadyPod;"));
+        assert_eq!(doubt("stranger"), "");
+    }
+
+    #[test]
+    fn the_limit_counts_only_the_problems_that_the_user_may_see() {
+        let all = [vec![problem("Pod", "b"); MAX_PROBLEMS], vec![problem("Pod", "a"); 3]].concat();
+        let sizes = |user: &str| Some(select(user, "", &all)).map(|list| (list.problems.len(), list.left_out));
+        assert_eq!((sizes("admin"), sizes("team")), (Some((MAX_PROBLEMS, 3)), Some((3, 0))));
+    }
+}

@@ -1,0 +1,142 @@
+//! Tests of the service Problems. The crate `minipod_apiserver_problems` tests the rules.
+
+use std::time::Duration;
+
+use minipod_apiserver::serve::Config;
+use minipod_apiserver_problems::Patience;
+use minipod_client::{Client, DeleteOptions, Impersonation, Options, Query};
+use minipod_identity::user::NODES;
+use minipod_proto::{
+    Resource,
+    v1::{Pod, ProblemList},
+};
+
+use super::{binding, kubernetes::User, object, patient, refused};
+use crate::{
+    identity::Secure,
+    support::{self, Cluster, Server, eventually},
+};
+
+fn hasten(config: &mut Config) {
+    config.problem_patience = Patience::divided_by(1_000);
+}
+
+/// Waits until the list is certain and has exactly these problems, each as `KIND NAMESPACE/NAME`.
+async fn until_listed(client: &Client, namespace: &str, wanted: &[&str]) -> ProblemList {
+    eventually(&format!("the problems are {wanted:?}"), || async {
+        let list = client.problems(namespace).await.map_err(|error| error.to_string())?;
+        let found =
+            list.problems.iter().map(|problem| format!("{} {}/{}", problem.kind, problem.namespace, problem.name));
+        let is_wanted = found.collect::<Vec<_>>() == wanted && list.doubts.is_empty();
+        if is_wanted { Ok(list) } else { Err(format!("{list:?}")) }
+    })
+    .await
+}
+
+async fn create_pod(admin: &Client, (namespace, name): (&str, &str), node: &str, phase: &str) {
+    let mut pod = support::pod(name, "1m", "1Mi");
+    (pod.meta_mut().namespace, pod.spec_mut().node_name) = (namespace.into(), node.into());
+    let created = eventually("the pod is created", || async {
+        admin.create(pod.clone()).await.map_err(|error| error.to_string())
+    });
+    let mut pod = created.await;
+    // The server may mark the pod of a silent node meanwhile.
+    pod.meta_mut().resource_version.clear();
+    pod.status_mut().phase = phase.into();
+    admin.update_status(pod).await.expect("the status is written");
+}
+
+#[tokio::test]
+async fn two_servers_list_the_same_problem_until_it_ends() {
+    let cluster = Cluster::with(hasten).await;
+    let mut config = support::config(&cluster.etcd);
+    hasten(&mut config);
+    let second = Server::start(config).await;
+    let [one, other] = [&cluster.server, &second].map(|server| patient(&format!("http://{}", server.address)));
+    let [one, other] = [one, other].map(|options| Client::new(&options).expect("a client"));
+    assert!(until_listed(&one, "", &[]).await.lacks_alarm_target);
+
+    // One server knows the state before, and the other one looks for the first time.
+    create_pod(&one, ("default", "once"), "", "Failed").await;
+    let mut lists = Vec::new();
+    for client in [&one, &other] {
+        lists.push(until_listed(client, "", &["PodFailed default/once"]).await.problems);
+    }
+    assert_eq!(lists[0], lists[1]);
+    refused(one.problems("missing").await, "missing does not exist");
+    refused(one.problems("A/b").await, "is no name");
+
+    one.delete::<Pod>("default", "once", &DeleteOptions::default()).await.expect("the pod is deleted");
+    until_listed(&one, "", &[]).await;
+    until_listed(&other, "", &[]).await;
+}
+
+#[tokio::test]
+async fn problems_cost_no_write_and_are_listed_without_the_store() {
+    let mut secure = Secure::with_config(hasten).await;
+    let (admin, team) = (secure.admin(), secure.client("team", ""));
+    create_pod(&admin, ("default", "once"), "", "Failed").await;
+    secure.add(binding("default", "team", "view")).await;
+    until_listed(&team, "", &["PodFailed default/once"]).await;
+    let monitor = User::with_role(&secure, "system:monitoring", "").await;
+    monitor.until_metric(r#"minipod_problems{kind="PodFailed",namespace="default",severity="warning"} 1"#).await;
+
+    // The server's own setup may still write. A list that wrote would never leave the revision as it is.
+    let revision = async || admin.list::<Pod>(&Query::namespace("default")).await.expect("the pods").revision;
+    eventually("requests leave the store as it is", || async {
+        let before = revision().await;
+        for _ in 0..20 {
+            team.problems("").await.expect("the problems");
+        }
+        if revision().await == before { Ok(()) } else { Err(format!("a write after {before}")) }
+    })
+    .await;
+
+    secure.cluster.etcd.kill();
+    let list = eventually("the list is in doubt", || async {
+        let list = team.problems("").await.expect("an answer from the cache");
+        if list.doubts.is_empty() { Err(format!("{list:?}")) } else { Ok(list) }
+    });
+    let list = list.await;
+    assert!(list.problems.len() == 1 && list.doubts[0].contains("the store does not work"), "{list:?}");
+}
+
+#[tokio::test]
+async fn a_team_learns_of_the_lost_node_of_its_pods_and_nothing_of_other_teams() {
+    let secure = Secure::with_config(|config| {
+        hasten(config);
+        config.node_grace = Duration::from_millis(500);
+    });
+    let secure = secure.await;
+    let admin = secure.admin();
+    let mut node = support::node("gone", "4", "4Gi", "10");
+    node.status_mut().set_condition("Ready", "True", "", "", std::time::SystemTime::now().into());
+    support::register(&secure.cluster.server, node).await;
+    for team in ["ann", "bob", "eve"] {
+        secure.add(object("Namespace", &format!("name: {team}"), "")).await;
+        secure.add(binding(team, team, "view")).await;
+    }
+    create_pod(&admin, ("ann", "web"), "gone", "Running").await;
+    create_pod(&admin, ("bob", "web"), "gone", "Running").await;
+    assert!(!until_listed(&admin, "", &["NodeLost /gone"]).await.is_partial);
+    until_listed(&admin, "bob", &["NodeLost bob/gone"]).await;
+
+    let of_ann = until_listed(&secure.client("ann", ""), "", &["NodeLost ann/gone"]).await;
+    assert!(of_ann.is_partial && !of_ann.lacks_alarm_target && !format!("{of_ann:?}").contains("bob"), "{of_ann:?}");
+    until_listed(&secure.client("eve", ""), "", &[]).await;
+    refused(secure.client("ann", "").problems("bob").await, "may not list pods in the namespace bob");
+    secure.add(binding("", "system:node:gone", "view")).await;
+    refused(secure.client("system:node:gone", NODES).problems("").await, "it is a node");
+
+    // The right to act as ann in some requests does not show her problems.
+    let rule = "{verbs: ['impersonate:user-info'], apiGroups: [authentication.k8s.io], resources: [users]}";
+    secure.add(object("ClusterRole", "name: deputy", &format!("rules: [{rule}]"))).await;
+    secure.add(binding("", "deputy", "deputy")).await;
+    let impersonation = Some(Impersonation { user: "ann".into(), groups: Vec::new() });
+    let deputy = Client::new(&Options { impersonation, ..secure.options("deputy", "") }).expect("a client");
+    eventually("the deputy is refused for the request", || async {
+        let error = deputy.problems("").await.expect_err("a refusal").to_string();
+        if error.contains("impersonate-on:user-info:list") { Ok(()) } else { Err(error) }
+    })
+    .await;
+}
