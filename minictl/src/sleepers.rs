@@ -79,7 +79,7 @@ impl Sleeper {
             }
             None => self.sleeping.state.is_stopping().then(|| {
                 CliError::failed(
-                    format!("{name} has no pod, because it sleeps. The logs were deleted with its pods"),
+                    format!("{name} has no pod, because it sleeps"),
                     format!("start new pods: minictl wake {argument}"),
                 )
             }),

@@ -11,8 +11,8 @@ use crate::args::dry_run;
 use crate::connection::Connection;
 use crate::console::print;
 use crate::error::CliError;
+use crate::targets;
 use crate::view::text;
-use crate::{containers, targets};
 
 #[derive(Debug, Args)]
 #[command(group(ArgGroup::new("amounts").required(true).multiple(true)))]
@@ -75,7 +75,7 @@ pub async fn run(connection: &Connection, options: &ResizeArgs) -> Result<(), Cl
         (change(pod.spec().resources.as_deref()), Vec::new())
     } else {
         let name =
-            if options.container.is_empty() { containers::default_container(&pod) } else { options.container.clone() };
+            if options.container.is_empty() { pod.default_container().to_owned() } else { options.container.clone() };
         let resources = change(pod.spec().container(&name).and_then(|container| container.resources.as_ref()));
         (None, vec![resize_request::Container { name, resources }])
     };

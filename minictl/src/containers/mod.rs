@@ -8,7 +8,6 @@ use std::io::IsTerminal;
 use std::time::Duration;
 
 use clap::Args;
-use minipod_proto::Resource;
 use minipod_proto::v1::Pod;
 
 use crate::args::duration;
@@ -17,9 +16,6 @@ use crate::console::print_stderr;
 use crate::error::CliError;
 use crate::view::text;
 use crate::waiting;
-
-/// The pod annotation that names the default container. Commands use that container if the user names none.
-const DEFAULT_CONTAINER: &str = "kubectl.kubernetes.io/default-container";
 
 /// How a command chooses its container. These are the options of `exec` and `attach`.
 #[derive(Debug, Default, Args)]
@@ -42,7 +38,7 @@ pub async fn choose(connection: &Connection, pod: (&str, &str), choice: &Contain
     let (namespace, name) = pod;
     let chosen = if choice.container.is_empty() {
         let pod: Pod = connection.client.get(namespace, name).await?;
-        let chosen = default_container(&pod);
+        let chosen = pod.default_container().to_owned();
         if !choice.quiet {
             note_choice(&pod, &chosen);
         }
@@ -66,29 +62,25 @@ fn note_choice(pod: &Pod, chosen: &str) {
     }
 }
 
-/// The default container of a pod: the one that the annotation names, else the first.
-pub fn default_container(pod: &Pod) -> String {
-    let annotated = pod.meta().annotations.get(DEFAULT_CONTAINER).filter(|name| pod.spec().container(name).is_some());
-    let first = pod.spec().containers.first().map(|container| &container.name);
-    annotated.or(first).cloned().unwrap_or_default()
-}
-
 #[cfg(test)]
 mod tests {
+    use minipod_proto::Resource;
     use minipod_proto::v1::Container;
 
     use super::*;
 
+    const DEFAULT_CONTAINER: &str = "kubectl.kubernetes.io/default-container";
+
     #[test]
     fn the_container_that_is_meant() {
         let mut pod = Pod::default();
-        assert_eq!(default_container(&pod), "");
+        assert_eq!(pod.default_container(), "");
         let container = |name: &str| Container { name: name.into(), ..Container::default() };
         pod.spec_mut().containers = vec![container("a"), container("b")];
-        assert_eq!(default_container(&pod), "a");
+        assert_eq!(pod.default_container(), "a");
         pod.meta_mut().annotations.insert(DEFAULT_CONTAINER.into(), "b".into());
-        assert_eq!(default_container(&pod), "b");
+        assert_eq!(pod.default_container(), "b");
         pod.meta_mut().annotations.insert(DEFAULT_CONTAINER.into(), "gone".into());
-        assert_eq!(default_container(&pod), "a");
+        assert_eq!(pod.default_container(), "a");
     }
 }

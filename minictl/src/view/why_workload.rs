@@ -49,6 +49,11 @@ pub fn lines(kind: Kind, object: &Object, pods: &[Pod], events: &[Event]) -> Vec
         }
     }
     lines.extend(troubled.first().map(|(pod, _)| format!("more: minictl why {}", pod.name())));
+    let is_failure = |condition: &StatusCondition| condition.r#type == "Failed" && condition.status == "True";
+    if kind == Kind::Job && troubled.is_empty() && fields::conditions(object).iter().any(is_failure) {
+        let meta = object.meta();
+        lines.push(format!("the logs of its gone pods: minictl logs job/{} --gone -n {}", meta.name, meta.namespace));
+    }
     lines
 }
 
@@ -183,6 +188,7 @@ mod tests {
             (Kind::DaemonSet, on_delete, "0 of 2 pods are ready|  it updates a pod only when you delete it"),
             (Kind::DaemonSet, "status: {desiredNumberScheduled: 0}", "no node fits"),
             (Kind::Job, "status: {failed: 1}", "pauses after a failure: 0 pods have succeeded, 1 have failed"),
+            (Kind::Job, "status: {conditions: [{type: Failed, status: 'True'}]}", "minictl logs job/b --gone -n a"),
             (Kind::CronJob, cron, "at \"@daily\", the last for 2030-01-01T00:00:00Z; 0 are running"),
             (Kind::HorizontalPodAutoscaler, &scaler, "within 2 to 4|  Max: full"),
             (Kind::Service, "spec: {selector: {app: c}}", "has the labels app=c"),

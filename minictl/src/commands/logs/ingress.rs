@@ -64,6 +64,7 @@ fn option_of_pods(options: &LogsArgs) -> Option<&'static str> {
         ("--limit-bytes", options.limit_bytes.is_some()),
         ("--pod-running-timeout", options.pod_running_timeout.is_some()),
         ("--raw", options.raw),
+        ("--gone", options.wants_gone_pods()),
     ];
     given.into_iter().find(|(_, is_given)| *is_given).map(|(option, _)| option)
 }

@@ -1,5 +1,6 @@
-//! `logs`: prints the log of one container, of many at the same time, or of an Ingress or a route.
+//! `logs`: prints the log of one container, of many at the same time, of gone pods, or of an Ingress or a route.
 
+mod gone;
 mod ingress;
 mod lines;
 mod requests;
@@ -17,7 +18,6 @@ use crate::connection::Connection;
 use crate::console::{print_bytes, print_stderr};
 use crate::error::CliError;
 use crate::view::text::{self, LogFilter};
-use crate::{sleepers, targets};
 use lines::Lines;
 
 /// Maximum number of log chunks in the queue between the connections and standard output. With this many, neither side
@@ -30,29 +30,26 @@ pub async fn run(connection: &Connection, options: &LogsArgs) -> Result<(), CliE
     if let Some(served) = options.pod.as_deref().and_then(crate::sites::Served::parse) {
         return ingress::run(connection, options, served).await;
     }
-    let printed = of_containers(connection, options).await;
-    match (printed, options.pod.as_deref().map(targets::pod_name)) {
-        (Err(error), Some(Ok(pod))) => Err(sleepers::explain_missing(connection, pod, error).await),
-        (printed, _) => printed,
-    }
+    let filter = (std::io::stdout().is_terminal() && !options.raw).then(LogFilter::default);
+    let mut output = LogOutput { filter, has_printed: false };
+    let printed = if options.wants_gone_pods() {
+        gone::run(connection, options, &mut output).await
+    } else if let Err(error) = of_containers(connection, options, &mut output).await {
+        gone::after_error(connection, options, error, &mut output).await
+    } else {
+        Ok(())
+    };
+    printed.and(output.finish())
 }
 
-async fn of_containers(connection: &Connection, options: &LogsArgs) -> Result<(), CliError> {
+async fn of_containers(connection: &Connection, options: &LogsArgs, output: &mut LogOutput) -> Result<(), CliError> {
     let requests = requests::all(connection, options).await?;
-    let prefix = |request: &LogsRequest| {
-        let name = format!("[pod/{}/{}] ", request.pod, request.container);
-        if options.prefix || options.all_pods { name.into_bytes() } else { Vec::new() }
-    };
-    let mut output = LogOutput { filter: (std::io::stdout().is_terminal() && !options.raw).then(LogFilter::default) };
     if !options.follow || requests.len() == 1 {
         for request in requests {
-            let lines = Lines::new(prefix(&request));
-            match print_log(connection, request.clone(), lines, &mut output).await {
-                Err(CliError::Client(error)) if options.ignore_errors => report_log_error(&request, &error),
-                printed => printed?,
-            }
+            let logs = connection.client.logs(request.clone()).await;
+            print_log(logs, &request, Lines::new(options.prefix_of(&request)), options, output).await?;
         }
-        return output.finish();
+        return Ok(());
     }
     if requests.len() > options.max_log_requests {
         let most = options.max_log_requests;
@@ -63,7 +60,7 @@ async fn of_containers(connection: &Connection, options: &LogsArgs) -> Result<()
     }
     let (sender, mut pieces) = mpsc::channel(QUEUED_PIECES);
     for request in requests {
-        let lines = Lines::whole(prefix(&request));
+        let lines = Lines::whole(options.prefix_of(&request));
         match connection.client.logs(request.clone()).await {
             Ok(logs) => drop(tokio::spawn(follow(logs, lines, request, sender.clone()))),
             Err(error) if options.ignore_errors => report_log_error(&request, &error),
@@ -79,31 +76,34 @@ async fn of_containers(connection: &Connection, options: &LogsArgs) -> Result<()
             Err(error) => failure = failure.or(Some(error)),
         }
     }
-    output.finish()?;
     failure.filter(|_| !options.ignore_errors).map_or(Ok(()), |error| Err(error.into()))
 }
 
-/// Prints one log until it ends.
+/// Prints one log until it ends. `logs` is the answer to `request`.
 async fn print_log(
-    connection: &Connection,
-    request: LogsRequest,
+    logs: Result<Logs, ClientError>,
+    request: &LogsRequest,
     mut lines: Lines,
+    options: &LogsArgs,
     output: &mut LogOutput,
 ) -> Result<(), CliError> {
-    let mut logs = connection.client.logs(request.clone()).await?;
-    loop {
-        match logs.next().await {
-            Ok(Some(piece)) => {
-                output.print(&lines.push(&piece))?;
-                warn_of_missed_lines(&request, &mut logs);
+    let error = match logs {
+        Ok(mut logs) => loop {
+            match logs.next().await {
+                Ok(Some(piece)) => output.print(&lines.push(&piece))?,
+                Ok(None) => return output.print(&lines.finish()),
+                Err(error) => break error,
             }
-            Ok(None) => return output.print(&lines.finish()),
-            Err(error) => {
-                output.print(&lines.finish())?;
-                return Err(error.into());
-            }
-        }
+            warn_of_missed_lines(request, &mut logs);
+        },
+        Err(error) => error,
+    };
+    output.print(&lines.finish())?;
+    if !options.ignore_errors {
+        return Err(error.into());
     }
+    report_log_error(request, &error);
+    Ok(())
 }
 
 /// Warns about lines that log rotation has deleted before they were read.
@@ -154,10 +154,12 @@ async fn follow(
 /// Standard output, with a filter for control characters if there is a terminal.
 struct LogOutput {
     filter: Option<LogFilter>,
+    has_printed: bool,
 }
 
 impl LogOutput {
     fn print(&mut self, bytes: &[u8]) -> Result<(), CliError> {
+        self.has_printed |= !bytes.is_empty();
         match &mut self.filter {
             Some(filter) => print_bytes(&filter.push(bytes)),
             None => print_bytes(bytes),

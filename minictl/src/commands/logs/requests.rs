@@ -22,6 +22,8 @@ use crate::{sleepers, targets, waiting};
 const SELECTED_TAIL: i64 = 10;
 /// Pause between two checks whether a selected pod has started.
 const PAUSE: Duration = Duration::from_millis(200);
+/// The records of gone pods have no labels, and no such pod starts.
+const NOT_FOR_GONE_PODS: [&str; 2] = ["selector", "pod_running_timeout"];
 
 #[derive(Debug, Args)]
 pub struct LogsArgs {
@@ -36,6 +38,16 @@ pub struct LogsArgs {
     /// Print the logs of all pods of the workload, of all that -l selects, or else of the namespace; with --prefix.
     #[arg(long)]
     pub all_pods: bool,
+    /// Read a pod that is gone: the last one of this name, or the workload's last one that has failed, else its last
+    /// one. Without a pod or workload: list the gone pods. Nodes keep the ends of their logs for a day.
+    #[arg(long, conflicts_with_all = NOT_FOR_GONE_PODS)]
+    pub gone: bool,
+    /// List the gone pods of this name or workload, and print no log.
+    #[arg(long, conflicts_with_all = NOT_FOR_GONE_PODS)]
+    pub list: bool,
+    /// Read the gone pod whose uid begins with this text.
+    #[arg(long, conflicts_with_all = NOT_FOR_GONE_PODS)]
+    pub uid: Option<String>,
     /// Print the logs of every container: init containers, the others, debug containers.
     #[arg(long, conflicts_with = "container")]
     pub all_containers: bool,
@@ -81,6 +93,19 @@ pub struct LogsArgs {
     pub raw: bool,
 }
 
+impl LogsArgs {
+    /// Whether the user asks for pods that are gone.
+    pub(super) fn wants_gone_pods(&self) -> bool {
+        self.gone || self.list || self.uid.is_some()
+    }
+
+    /// The beginning of each line of a log.
+    pub(super) fn prefix_of(&self, request: &LogsRequest) -> Vec<u8> {
+        let name = format!("[pod/{}/{}] ", request.pod, request.container);
+        if self.prefix || self.all_pods { name.into_bytes() } else { Vec::new() }
+    }
+}
+
 /// The requests for the logs to print, in the order in which to print them.
 pub async fn all(connection: &Connection, options: &LogsArgs) -> Result<Vec<LogsRequest>, CliError> {
     let has_selection = options.all_pods || !options.selector.is_empty();
@@ -114,7 +139,7 @@ pub async fn all(connection: &Connection, options: &LogsArgs) -> Result<Vec<Logs
         if options.all_containers {
             requests.extend(all_containers(pod).map(|container| request(connection, options, name, container)));
         } else if named.is_empty() {
-            requests.push(request(connection, options, name, &containers::default_container(pod)));
+            requests.push(request(connection, options, name, pod.default_container()));
         } else {
             requests.push(request(connection, options, name, named));
         }
@@ -188,7 +213,7 @@ async fn selected_pods(connection: &Connection, options: &LogsArgs) -> Result<Ve
     }
 }
 
-fn request(connection: &Connection, options: &LogsArgs, pod: &str, container: &str) -> LogsRequest {
+pub(super) fn request(connection: &Connection, options: &LogsArgs, pod: &str, container: &str) -> LogsRequest {
     let selected_tail = (!options.selector.is_empty()).then_some(SELECTED_TAIL);
     LogsRequest {
         namespace: connection.namespace.clone(),

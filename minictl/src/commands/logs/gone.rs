@@ -1,0 +1,174 @@
+//! `logs` for pods that are gone: finds them on the nodes, chooses among them, and prints their logs.
+
+use minipod_client::ClientError;
+use minipod_proto::v1::{FindGonePodsRequest, GonePod, GonePodList, Time};
+use minipod_proto::{Kind, kept_logs, templates};
+
+use super::lines::Lines;
+use super::requests::{self, LogsArgs};
+use super::{LogOutput, print_log};
+use crate::connection::Connection;
+use crate::console::{print_note, print_table_or, print_warning};
+use crate::error::CliError;
+use crate::view::gone_pods;
+use crate::{sleepers, targets};
+
+/// Lists or prints the logs of gone pods, as `--gone`, `--list` and `--uid` ask.
+pub async fn run(connection: &Connection, options: &LogsArgs, output: &mut LogOutput) -> Result<(), CliError> {
+    let request = search(connection, options.pod.as_deref())?;
+    let is_of_name = !request.pod.is_empty();
+    let mut list = find(connection, request).await?;
+    let since = options.since.and_then(|age| minipod_clock::now().checked_sub(age)).map(Time::from);
+    let first_ms = since.or(options.since_time).filter(|_| !is_of_name).map_or(i64::MIN, |time| time.unix_ms());
+    let uid = options.uid.as_deref().unwrap_or_default();
+    list.pods.retain(|pod| pod.uid.starts_with(uid) && pod.ended_ms() >= first_ms);
+    let whose = options.pod.as_ref().map_or(String::new(), |word| format!(" for {word}"));
+    let nothing = format!("no node keeps logs of gone pods{whose} in namespace {:?}", connection.namespace);
+    let has_target = options.pod.is_some() || options.uid.is_some() || options.all_pods;
+    let lists = options.list || !has_target;
+    if list.omitted > 0 && (lists || options.all_pods) {
+        print_note!("{} older pods are left out; name a pod or a workload to find them", list.omitted);
+    }
+    if lists {
+        if list.pods.is_empty() && list.nodes_without_keeping > 0 {
+            print_note!("{}", gone_pods::limits(&list));
+        }
+        return print_table_or(&gone_pods::table(&list.pods, now()), &crate::view::text::line(&nothing));
+    }
+    // The newest failure says most about a workload.
+    let failed = list.pods.iter().find(|pod| pod.has_failed && !is_of_name);
+    let Some(best) = failed.or(list.pods.first()) else {
+        return Err(CliError::failed(nothing, gone_pods::limits(&list)));
+    };
+    if !options.all_pods {
+        note_others(&list);
+        return print_pod(connection, options, best, output).await;
+    }
+    for pod in list.pods.iter().rev() {
+        print_pod(connection, options, pod, output).await?;
+    }
+    Ok(())
+}
+
+/// Handles an error of `logs` without `--gone`. For a pod that does not exist, prints the logs of the last pod of that
+/// name. Else adds a hint at the gone pods, if they may be what the user wants.
+pub async fn after_error(
+    connection: &Connection,
+    options: &LogsArgs,
+    error: CliError,
+    output: &mut LogOutput,
+) -> Result<(), CliError> {
+    let word = options.pod.as_deref();
+    let Some((word, request)) = word.zip(search(connection, word).ok()) else { return Err(error) };
+    let namespace = &connection.namespace;
+    let is_of_workload = request.pod.is_empty();
+    let has_no_pod = is_of_workload && (is_missing(&error) || matches!(error, CliError::Failed { .. }));
+    // A finalizer can keep the object of a pod that its node has removed.
+    if has_no_pod || error.sentence().contains("the pod is not on its node") {
+        return Err(with_advice(error, &format!("read the kept logs: minictl logs {word} --gone -n {namespace}")));
+    }
+    // A user who waits for a pod means the next one.
+    if is_of_workload || !is_missing(&error) || output.has_printed || options.pod_running_timeout.is_some() {
+        return Err(error);
+    }
+    let name = request.pod.clone();
+    let found = find(connection, request).await;
+    if let Ok(list) = &found
+        && let Some(pod) = list.pods.first()
+    {
+        note_others(list);
+        return print_pod(connection, options, pod, output).await;
+    }
+    let error = sleepers::explain_missing(connection, &name, error).await;
+    let advice = format!("list the gone pods whose logs are kept: minictl logs --gone -n {namespace}");
+    Err(if found.is_ok() { with_advice(error, &advice) } else { error })
+}
+
+/// Whether the error says that an object does not exist. The errors about single logs begin with no kind.
+fn is_missing(error: &CliError) -> bool {
+    let CliError::Client(ClientError::NotFound { message, .. }) = error else { return false };
+    message.split(' ').next().and_then(Kind::from_name).is_some()
+}
+
+fn with_advice(error: CliError, advice: &str) -> CliError {
+    let hint = error.hint().map_or_else(|| advice.to_owned(), |hint| format!("{hint}; or {advice}"));
+    CliError::failed(error.sentence(), hint)
+}
+
+fn now() -> Time {
+    Time::from(minipod_clock::now())
+}
+
+/// The search for `NAME`, `KIND/NAME`, or without a word for all gone pods of the namespace.
+fn search(connection: &Connection, word: Option<&str>) -> Result<FindGonePodsRequest, CliError> {
+    let all = FindGonePodsRequest { namespace: connection.namespace.clone(), ..FindGonePodsRequest::default() };
+    let Some(word) = word else { return Ok(all) };
+    if let Some(pod) = targets::pod_name(word).ok().filter(|name| !name.is_empty()) {
+        return Ok(FindGonePodsRequest { pod: pod.to_owned(), ..all });
+    }
+    match targets::parse(&[word.to_owned()])?.as_slice() {
+        [target] if templates::KINDS.contains(&target.kind) && target.names.len() == 1 => {
+            Ok(FindGonePodsRequest { workload: kept_logs::workload(target.kind.name(), &target.names[0]), ..all })
+        }
+        _ => Err(CliError::usage(
+            format!("the gone pods of {word:?} cannot be found"),
+            "want a pod or a workload, such as deploy/web or cronjob/backup; without one, --gone lists all",
+        )),
+    }
+}
+
+/// Asks the nodes, and warns about those that do not answer.
+async fn find(connection: &Connection, request: FindGonePodsRequest) -> Result<GonePodList, CliError> {
+    let list = match connection.client.find_gone_pods(request).await {
+        Err(ClientError::Unsupported { .. }) => {
+            let message = "the API server is of an earlier release, in which no node keeps the logs of gone pods";
+            return Err(CliError::failed(message, "upgrade the API servers and the nodes"));
+        }
+        found => found?,
+    };
+    if let Some(warning) = gone_pods::silent_nodes(&list) {
+        print_warning!("{warning}");
+    }
+    Ok(list)
+}
+
+fn note_others(list: &GonePodList) {
+    if list.pods.len() > 1 {
+        let count = list.omitted.saturating_add(list.pods.len() as u64);
+        print_note!("{count} gone pods match; --list shows them, --uid chooses one, and --all-pods prints all");
+    }
+}
+
+async fn print_pod(
+    connection: &Connection,
+    options: &LogsArgs,
+    pod: &GonePod,
+    output: &mut LogOutput,
+) -> Result<(), CliError> {
+    print_note!("{}", gone_pods::end(pod, now()));
+    let named = options.named.as_ref().unwrap_or(&options.container);
+    let containers: Vec<&String> = match named {
+        _ if options.all_containers => pod.containers.iter().map(|container| &container.name).collect(),
+        named if named.is_empty() => vec![&pod.default_container],
+        named => vec![named],
+    };
+    let is_one_of_many = options.all_containers || options.all_pods;
+    for name in containers {
+        let run = pod.container(name).and_then(|container| container.run(options.previous));
+        if run.is_none() && is_one_of_many {
+            let which = if options.previous { "previous run" } else { "log" };
+            print_note!("container {name:?} of pod {} has no {which}", pod.name);
+            continue;
+        }
+        if run.is_some_and(|run| run.is_cut) && options.tail.is_none_or(|lines| lines < 0) {
+            print_note!("the node has kept only the end of the log of container {name:?}");
+        }
+        let request = requests::request(connection, options, &pod.name, name);
+        let logs = connection.client.gone_pod_logs(pod, request.clone()).await;
+        print_log(logs, &request, Lines::new(options.prefix_of(&request)), options, output).await?;
+    }
+    if let Some(flags) = gone_pods::flags_for_failure(pod, named, options.previous).filter(|_| !is_one_of_many) {
+        print_note!("the log of the run that has failed: add {flags}");
+    }
+    Ok(())
+}

@@ -1,0 +1,84 @@
+//! `logs` for pods that are gone, against a fake API server.
+
+use minipod_client::fake::Fake;
+use minipod_proto::v1::{GoneContainer, GonePod, GonePodList, KeptRun, Time};
+
+use crate::support::*;
+
+/// A pod of the CronJob `night` with the containers `init` and `app`. The run before the last one of `app` has ended
+/// with `exit_code`.
+fn gone(fake: &Fake, (name, uid): (&str, &str), hours_ago: i64, exit_code: i32) -> GonePod {
+    let finished_at = Some(Time::from(minipod_clock::now()).plus_seconds(-hours_ago * 3_600));
+    let run = |code| Some(KeptRun { exit_code: Some(code), has_failed: code != 0, finished_at, ..KeptRun::default() });
+    for container in ["init", "app"] {
+        fake.log(&format!("default/{uid}/{container}"), &format!("{container} of {uid}\n"));
+    }
+    GonePod {
+        namespace: "default".into(),
+        name: name.into(),
+        uid: uid.into(),
+        node: "node-a\u{1b}[2J".into(),
+        workloads: vec!["CronJob/night".into()],
+        has_failed: exit_code != 0,
+        containers: vec![
+            GoneContainer { name: "init".into(), last: run(0), previous: None },
+            GoneContainer { name: "app".into(), last: run(0), previous: run(exit_code) },
+        ],
+        default_container: "app".into(),
+        ..GonePod::default()
+    }
+}
+
+async fn logs(fake: &Fake, words: &str) -> Ran {
+    minictl(fake, &["logs"].into_iter().chain(words.split(' ')).collect::<Vec<_>>()).await
+}
+
+#[tokio::test]
+async fn gone_pods_are_found_by_their_name_or_their_workload() {
+    let fake = fake().await;
+    let pods = vec![gone(&fake, ("a", "new"), 4, 0), gone(&fake, ("a", "old"), 9, 3), gone(&fake, ("b", "b"), 5, 0)];
+    let silent_nodes = [("node-b".to_owned(), "it did not answer in time".to_owned())].into();
+    fake.gone_pods(GonePodList { pods, silent_nodes, ..GonePodList::default() });
+    fake.put(running("b"));
+    fake.log("default/b/main", "alive\n");
+    for (words, stdout, stderr) in [
+        ("a", "app of new\n", "pod a is gone. It ended 4h ago"),
+        ("a --all-containers", "init of new\napp of new\n", "the gone pods of node node-b are missing"),
+        ("a --all-containers -p", "app of new\n", "container \"init\" of pod a has no previous run"),
+        ("a --uid ol -p", "app of old\n", "exit code 3 before the last restart"),
+        ("b", "alive\n", ""),
+        ("b --gone -c init", "init of b\n", "pod b is gone"),
+        ("cj/night --gone", "app of old\n", "add -c app -p"),
+        ("cj/night --gone --since 6h", "app of new\n", "2 gone pods match"),
+        ("cj/night --gone --all-pods", "[pod/a/app] app of old\n[pod/b/app] app of b\n[pod/a/app] app of new\n", ""),
+    ] {
+        let ran = logs(&fake, words).await;
+        assert_eq!(ok(&ran), stdout, "{words}");
+        assert!(ran.stderr.contains(stderr) && !ran.stderr.contains('\u{1b}'), "{words}: {}", ran.stderr);
+    }
+    ok(&logs(&fake, "a --tail=5 --timestamps --since=1m").await);
+    let request = fake.log_requests().pop().expect("a request");
+    assert_eq!((request.tail_lines, request.timestamps, request.since_seconds), (Some(5), true, Some(60)));
+    for words in ["--gone", "cronjob/night --list"] {
+        let ran = logs(&fake, words).await;
+        let uids: Vec<&str> = ok(&ran).lines().filter_map(|row| row.split_whitespace().nth(1)).collect();
+        assert_eq!(uids, ["UID", "new", "b", "old"], "{words}");
+    }
+    for (words, code, stderr) in [
+        ("c", 1, "minictl logs --gone -n default"),
+        ("job/c", 1, "minictl logs job/c --gone -n default"),
+        ("deploy/night --gone", 1, "no node keeps logs of gone pods for deploy/night"),
+        ("a --pod-running-timeout=1s", 1, "default/a"),
+        // The pod exists, so the log of an earlier pod would mislead.
+        ("b -c app", 1, "no log of default/b/app"),
+        ("svc/night --gone", 2, "want a pod or a workload"),
+        ("-l app=night --gone", 2, "--selector"),
+    ] {
+        let ran = logs(&fake, words).await;
+        assert!(
+            ran.code == Some(code) && ran.stdout.is_empty() && ran.stderr.contains(stderr),
+            "{words}: {}",
+            ran.stderr
+        );
+    }
+}
