@@ -9,6 +9,7 @@ mod kubernetes_api;
 mod login;
 mod network;
 mod one_change;
+mod problems;
 mod scrape;
 mod sidecar_release;
 mod sleep;
@@ -109,6 +110,8 @@ enum Bench {
     Dns { server: std::net::Ipv4Addr },
     /// The API server's CPU time for one change, among some objects and among ten times as many.
     OneChange(one_change::Flags),
+    /// The list of problems among 5,000 pods, and the cost of an alarm target at rest.
+    Problems,
     /// The cost of TLS, of roles and of the token in each pod.
     Login,
     /// The wake of a frozen and of a stopped app, and the memory of stopped apps.
@@ -171,6 +174,7 @@ async fn main() -> ExitCode {
         Bench::Workloads => ("workloads", workloads::run().await),
         Bench::Dns { server } => ("dns", workloads::ask_dns(server).map_err(|error| error.to_string())),
         Bench::OneChange(flags) => ("one-change", one_change::run(&flags).await),
+        Bench::Problems => ("problems", problems::run().await),
         Bench::Sleep => ("sleep", sleep::run().await),
         Bench::Gateway(flags) => ("gateway", gateway::run(flags)),
         Bench::Network => ("network", network::run().await.map_err(|error| error.to_string())),

@@ -152,7 +152,7 @@ async fn change(rest: &Rest, case: Case, step: usize) -> Result<(), String> {
     send(rest, "PATCH", &format!("{collection}/{CHANGED}"), "application/merge-patch+json", patch).await
 }
 
-async fn send(rest: &Rest, method: &str, path: &str, media_type: &str, body: Json) -> Result<(), String> {
+pub async fn send(rest: &Rest, method: &str, path: &str, media_type: &str, body: Json) -> Result<(), String> {
     match rest.send(method, path, media_type, body.to_string()).await? {
         (200 | 201, _) => Ok(()),
         other => Err(format!("{method} {path}: {other:?}")),
@@ -197,10 +197,10 @@ async fn list(rest: &Rest, path: &str) -> Result<Vec<Json>, String> {
 }
 
 /// Reads the CPU time of one process. The ticks in /proc are too coarse for one change.
-struct CpuMeter(ClockId);
+pub struct CpuMeter(ClockId);
 
 impl CpuMeter {
-    fn of(pid: u32) -> Result<CpuMeter, String> {
+    pub fn of(pid: u32) -> Result<CpuMeter, String> {
         let clock = ClockId::pid_cpu_clock_id(Pid::from_raw(pid.cast_signed()));
         clock.map(CpuMeter).map_err(|error| format!("find the CPU clock of the API server: {error}"))
     }
@@ -211,13 +211,13 @@ impl CpuMeter {
     }
 
     /// Waits for `span`, and returns the share of a core that the process has used meanwhile.
-    async fn cores_during(&self, span: Duration) -> Result<f64, String> {
+    pub async fn cores_during(&self, span: Duration) -> Result<f64, String> {
         let (began, before_s) = (Instant::now(), self.cpu_s()?);
         tokio::time::sleep(span).await;
         Ok((self.cpu_s()? - before_s) / began.elapsed().as_secs_f64())
     }
 
-    async fn until_quiet(&self, span: Duration) -> Result<(), String> {
+    pub async fn until_quiet(&self, span: Duration) -> Result<(), String> {
         let began = Instant::now();
         while self.cores_during(span).await? > QUIET_CORES {
             if began.elapsed() > QUIET_TIMEOUT {

@@ -78,6 +78,7 @@ const BENCHES: &[Bench] = &[
     Bench { name: "scheduler", binary: "minipod-scheduler-bench", arguments: &[], needs: &[] },
     Bench { name: "apiserver", binary: "minipod-bench", arguments: &["apiserver"], needs: &[] },
     Bench { name: "one-change", binary: "minipod-bench", arguments: &["one-change"], needs: &[] },
+    Bench { name: "problems", binary: "minipod-bench", arguments: &["problems"], needs: &[] },
     // These three compare with a real control plane of Kubernetes, which `judge` installs.
     Bench { name: "workloads", binary: "minipod-bench", arguments: &["workloads"], needs: &[] },
     Bench { name: "kubernetes-api", binary: "minipod-bench", arguments: &["kubernetes-api"], needs: &[] },
