@@ -9,14 +9,17 @@ use minipod_tests::port::free_port;
 
 use shell::Shell;
 
-const PAGES: [&str; 3] = [
+const PAGES: [&str; 4] = [
+    include_str!("../../docs/guides/logs.md"),
     include_str!("../../docs/guides/using.md"),
     include_str!("../../docs/guides/check.md"),
     include_str!("../../docs/guides/images.md"),
 ];
 
 /// Commands that run elsewhere. install/main.rs pulls `nginx`, because its nodes have a mirror of Docker Hub.
-const NOT_RUN: [&str; 1] = ["minictl image pull nginx"];
+/// Fluent Bit needs its image from a registry.
+const NOT_RUN: [&str; 3] =
+    ["minictl apply -f deploy/extensions/fluent-bit.yaml", "minictl logs -n logging", "minictl image pull nginx"];
 
 /// Stands in for `docker save IMAGE`, which needs Docker's daemon. skopeo writes the same format.
 const DOCKER_SAVE: &str = "skopeo --insecure-policy copy --quiet oci-archive:target/images/busybox.oci.tar \
