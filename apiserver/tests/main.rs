@@ -4,6 +4,7 @@
 mod support;
 
 // Tests.
+mod alarms;
 mod api;
 mod backup_model;
 mod binders;

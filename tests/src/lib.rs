@@ -13,6 +13,7 @@
 //! - [`web`] has a web site, its routes and its clients.
 //! - [`world`] is an encrypted cluster of machines behind NAT and at providers. [`capture`] listens between nodes, and
 //!   [`netns`] runs code in the network of a machine or a pod.
+//! - [`alarm_receiver`] records the messages of alarms.
 //! - [`port`] finds free ports for servers. [`registry`] starts an image registry; the node agent's tests use the same
 //!   code.
 //! - [`e2e`] is the benchmark `schedule-e2e`, [`scale`] the benchmark `apiserver`, and [`access`]
@@ -20,6 +21,7 @@
 #![forbid(unsafe_code)]
 
 pub mod access;
+pub mod alarm_receiver;
 pub mod capture;
 pub mod cluster;
 pub mod databases;

@@ -93,8 +93,9 @@ async fn stored(registry: &Registry, key: &str) -> Result<Option<Vec<u8>>, ApiEr
     Ok(registry.storage.get_confidential(&format!("{KEY_PREFIX}{key}")).await?)
 }
 
-/// Empty if the container has not run, or if its node does not answer.
-async fn of_node(registry: &Registry, tunnels: &Tunnels, key: &str, container: &str) -> Vec<u8> {
+/// The last lines of a container of the pod with this key. Empty if the container has not run, or if its node does not
+/// answer within 5 s.
+pub async fn of_node(registry: &Registry, tunnels: &Tunnels, key: &str, container: &str) -> Vec<u8> {
     let object = ClusterView::get(&*registry.cache, Kind::Pod, key);
     let Some(pod) = object.as_ref().and_then(|object| object.as_pod()) else { return Vec::new() };
     let both_runs = async {

@@ -30,8 +30,10 @@
 //! | [`policies`] | keeps the table of NetworkPolicies for the nodes |
 //! | [`site_certificates`] | issues, orders and renews the certificates of the gateway's hosts |
 //! | [`gateway`] | keeps the table of the gateway for the nodes, the host records, and the status of Ingresses |
+//! | [`alarms`] | sends the messages about problems, and the heartbeats |
 //! | [`events`] | writes Event objects, and deletes old ones |
 //! | [`space`] | checks how full the store is |
+//! | [`data_facts`] | gathers the facts about the store, the API servers and the certificates for the problems |
 //! | [`snapshots`] | saves snapshots of the store by a schedule |
 //! | [`compaction`] | makes the store drop old history |
 //! | [`health`] | tells the gRPC health service whether this server can serve |
@@ -45,6 +47,7 @@
 //! that fills the cache is in `minipod_apiserver_cache::feed`, because nothing else may write to the cache.
 
 pub mod accounts;
+pub mod alarms;
 pub mod api_endpoints;
 pub mod api_services;
 pub mod budgets;
@@ -53,6 +56,7 @@ pub mod claims;
 pub mod compaction;
 pub mod contact;
 pub mod credentials;
+pub mod data_facts;
 pub mod events;
 pub mod gateway;
 pub mod health;

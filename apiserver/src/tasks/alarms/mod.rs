@@ -1,0 +1,67 @@
+//! Sends the messages about problems, and the heartbeats. `minipod_apiserver_alarms` decides each step.
+//!
+//! Each AlarmTarget has a task of its own, so a receiver that hangs delays no other one. Without a target, nothing runs.
+
+mod service;
+mod worker;
+
+use std::{collections::HashSet, sync::Arc, time::Duration};
+
+use minipod_apiserver_alarms::Receiver;
+use minipod_apiserver_cache::Cache;
+use minipod_apiserver_tunnels::{Tunnels, sessions::Identity};
+use minipod_apiserver_write::registry::Registry;
+use minipod_proto::{Kind, data_kinds::SECRETS_NAMESPACE, v1::object};
+use tokio::{sync::watch, task::JoinSet};
+
+pub(crate) use self::service::AlarmsApi;
+use crate::problems::ProblemFinder;
+
+/// The parts that the tasks of all targets share.
+pub(crate) struct AlarmsTask {
+    pub registry: Arc<Registry>,
+    pub tunnels: Arc<Tunnels>,
+    pub problems: Arc<ProblemFinder>,
+    pub identity: Identity,
+    /// Another server takes over a target when its sender has been silent for this long.
+    pub grace: Duration,
+}
+
+impl AlarmsTask {
+    /// Starts a task for each target. Such a task ends when its target is gone, or when this future is dropped.
+    pub async fn run(self: Arc<Self>) {
+        let cache = &self.registry.cache;
+        let follower = cache.follow(|kind, _| kind == Kind::AlarmTarget);
+        // A cache that still shows the past has targets that were deleted since.
+        cache.passed(0).await;
+        let (changed, mut started, mut workers) = (watch::Sender::new(()), HashSet::new(), JoinSet::new());
+        loop {
+            follower.next().await;
+            while workers.try_join_next().is_some() {}
+            let mut present = HashSet::new();
+            for entry in cache.all(Kind::AlarmTarget) {
+                let uid = entry.object.meta().uid.clone();
+                if !started.contains(&uid) {
+                    workers.spawn(worker::run(Arc::clone(&self), entry.key.clone(), uid.clone(), changed.subscribe()));
+                }
+                present.insert(uid);
+            }
+            started = present;
+            changed.send_replace(());
+        }
+    }
+}
+
+/// Reads a target's Secret, and returns its revision too. The error is a sentence without a value of the Secret.
+fn read_receiver(cache: &Cache, secret_name: &str) -> Result<(Receiver, i64), String> {
+    let key = format!("{SECRETS_NAMESPACE}/{secret_name}");
+    let entry = cache.get(Kind::Secret, &key);
+    let Some((Some(object::Kind::Secret(secret)), revision)) =
+        entry.as_ref().map(|entry| (&entry.object.kind, entry.revision))
+    else {
+        return Err(format!("the Secret {key} is missing, or the API server lacks its key"));
+    };
+    let value = |name: &str| secret.data.get(name).map(|value| String::from_utf8_lossy(value).into_owned());
+    let receiver = Receiver::read(|name| value(name).unwrap_or_default());
+    receiver.map(|receiver| (receiver, revision)).map_err(|fault| format!("the Secret {key} is wrong: {fault}"))
+}

@@ -1,0 +1,58 @@
+//! The service Alarms, which sends a test message from this API server.
+
+use std::sync::Arc;
+
+use minipod_apiserver_alarms::{AlarmMessage, Delivery, Receiver};
+use minipod_apiserver_storage::{error::ApiError, keys};
+use minipod_apiserver_write::registry::Registry;
+use minipod_component_base::grpc_service;
+use minipod_proto::{
+    Kind,
+    alarms::AlarmTarget,
+    v1::{AlarmTestRequest, AlarmTestResult, alarms_server::Alarms},
+};
+use tonic::{Request, Response, Status};
+
+use super::read_receiver;
+
+/// The service Alarms.
+pub(crate) struct AlarmsApi(pub Arc<Registry>);
+
+grpc_service! {
+    impl Alarms for AlarmsApi {
+        fn test(AlarmTestRequest) -> AlarmTestResult;
+    }
+}
+
+impl AlarmsApi {
+    async fn test(&self, request: Request<AlarmTestRequest>) -> Result<Response<AlarmTestResult>, Status> {
+        let AlarmTestRequest { name, target, secret } = request.into_inner();
+        let key = keys::object_key(Kind::AlarmTarget, "", &name)?;
+        let is_stored = target.is_none();
+        let object = match target {
+            Some(object) => object,
+            None => {
+                self.0.catch_up().await?;
+                self.0.get_by_key(Kind::AlarmTarget, &key).await?
+            }
+        };
+        let target = AlarmTarget::read(&object).filter(|_| object.kind_of() == Some(Kind::AlarmTarget));
+        let target = target.ok_or_else(|| ApiError::invalid(["target: want a valid AlarmTarget"]))?;
+        let receiver = match is_stored {
+            true => read_receiver(&self.0.cache, &target.spec.secret_name).map(|(receiver, _)| receiver),
+            false => Receiver::read(|key| secret.get(key).cloned().unwrap_or_default()),
+        };
+        let receiver = match receiver {
+            Ok(receiver) => receiver,
+            Err(failure) => {
+                let advice = "give the right URL, token and CA to minictl alarms add".to_owned();
+                return Ok(Response::new(AlarmTestResult { failure, advice, ..AlarmTestResult::default() }));
+            }
+        };
+        let Delivery { status, answer, failure } =
+            receiver.send(AlarmMessage::test(&target, self.0.now()).request()).await;
+        let failure = failure.unwrap_or_default();
+        let (failure, advice, status) = (failure.reason, failure.advice.to_owned(), status.into());
+        Ok(Response::new(AlarmTestResult { failure, advice, status, answer }))
+    }
+}

@@ -1,0 +1,158 @@
+//! Performs the steps of one target's [`Courier`].
+
+use std::{
+    sync::Arc,
+    time::{Duration, Instant},
+};
+
+use futures_util::future::join_all;
+use minipod_apiserver_alarms::{
+    AlarmMessage, Courier, CourierSight, CourierStep, Findings, FoundList, Moment, SaveOutcome,
+};
+use minipod_apiserver_kinds::set_status;
+use minipod_apiserver_nodes::last_lines;
+use minipod_apiserver_write::registry::{Registry, Verdict};
+use minipod_proto::{
+    Kind,
+    alarms::{AlarmFormat, AlarmTarget, AlarmTargetStatus},
+    v1::{Object, Time},
+};
+use tokio::sync::watch;
+
+use super::{AlarmsTask, read_receiver};
+use crate::{
+    problems::{FoundProblems, in_namespace},
+    tasks::writes::write_unless_changed,
+};
+
+type ProblemWatch = watch::Receiver<Option<Arc<FoundProblems>>>;
+
+/// The target and its problems. Both are computed again only after a change.
+#[derive(Default)]
+struct TargetView {
+    target: AlarmTarget,
+    revision: i64,
+    /// `None` for a heartbeat, which must not keep the search for problems running.
+    list: Option<ProblemWatch>,
+    found: Option<Arc<FoundProblems>>,
+    findings: Findings,
+}
+
+impl TargetView {
+    /// Takes a new state of the target. `None` if this server cannot read it.
+    fn set_target(&mut self, task: &AlarmsTask, object: &Object, revision: i64) -> Option<()> {
+        (self.target, self.revision) = (AlarmTarget::read(object)?, revision);
+        let wants_list = self.target.spec.format != AlarmFormat::Heartbeat;
+        self.list = wants_list.then(|| self.list.take().unwrap_or_else(|| task.problems.subscribe()));
+        (self.found, self.findings) = Default::default();
+        Some(())
+    }
+
+    fn follow_list(&mut self) {
+        let found = self.list.as_mut().and_then(|list| list.borrow_and_update().clone());
+        if found.as_ref().map(Arc::as_ptr) != self.found.as_ref().map(Arc::as_ptr) {
+            self.findings = found.as_ref().map_or_else(Findings::default, |found| {
+                let (problems, undecided, is_certain) = (&found.problems[..], &found.undecided[..], found.is_certain());
+                Findings::new(&self.target, FoundList { problems, undecided, is_certain, in_namespace })
+            });
+            self.found = found;
+        }
+    }
+
+    /// Waits for a change of the list or of any target, but at most for `time`.
+    async fn wait(&mut self, time: Duration, targets: &mut watch::Receiver<()>) {
+        let list = async { self.list.as_mut()?.changed().await.ok() };
+        // All arms are cancel safe.
+        tokio::select! {
+            () = tokio::time::sleep(time) => {}
+            Ok(()) = targets.changed() => {}
+            Some(()) = list => {}
+        }
+    }
+}
+
+/// Serves the target with this name and uid until it is gone. `targets` tells of changes of any target.
+pub(super) async fn run(task: Arc<AlarmsTask>, name: String, uid: String, mut targets: watch::Receiver<()>) {
+    let AlarmsTask { registry, identity, grace, .. } = &*task;
+    let (cache, started) = (&registry.cache, Instant::now());
+    let now = || Moment { running: started.elapsed(), wall: Time::from_unix(registry.now().seconds, 0) };
+    // The address of the plain port is loopback on every server.
+    let address = if identity.secure.is_empty() { &identity.address } else { &identity.secure };
+    let (mut view, mut kept_courier, mut logged) = (TargetView::default(), None, String::new());
+    while let Some(entry) = cache.get(Kind::AlarmTarget, &name).filter(|entry| entry.object.meta().uid == uid) {
+        if entry.revision != view.revision && view.set_target(&task, &entry.object, entry.revision).is_none() {
+            tracing::warn!(alarmtarget = name, "this API server cannot read the target, and sends nothing to it");
+            let _ = targets.changed().await;
+            continue;
+        }
+        view.follow_list();
+        let target = &view.target;
+        let courier = kept_courier.get_or_insert_with(|| Courier::new(&identity.id, address, *grace, target, now()));
+        let receiver = read_receiver(cache, &target.spec.secret_name);
+        let summaries = cache.replicas();
+        let age_of = |id: &str| summaries.get(id).map(|seen| seen.at.elapsed());
+        let step = courier.next(&CourierSight {
+            now: now(),
+            target,
+            findings: &view.findings,
+            secret: receiver.as_ref().map(|(_, revision)| *revision).map_err(String::as_str),
+            lacks_store: cache.trouble().is_some(),
+            lacks_room: registry.space.trouble().is_some(),
+            sender_summary: age_of(&target.status.sender),
+            own_summary: age_of(&identity.id),
+        });
+        match (step, receiver) {
+            (CourierStep::Wait(time), _) => view.wait(time, &mut targets).await,
+            (CourierStep::Save(status), _) => {
+                let outcome = save(registry, target, &status, courier).await;
+                courier.saved(outcome, now());
+            }
+            (CourierStep::Send(message), Ok((receiver, _))) => {
+                let failure = receiver.send(with_logs(&task, message).await.request()).await.failure;
+                let reason = failure.as_ref().map_or("", |failure| failure.reason.as_str());
+                if reason != logged && !reason.is_empty() {
+                    tracing::warn!(alarmtarget = name, reason, "a target takes no alarms");
+                }
+                reason.clone_into(&mut logged);
+                courier.delivered(failure.as_ref(), now());
+            }
+            // The Secret has gone a moment ago. The next step records that.
+            (CourierStep::Send(_), Err(_)) => {}
+        }
+    }
+}
+
+async fn save(registry: &Registry, target: &AlarmTarget, status: &AlarmTargetStatus, courier: &Courier) -> SaveOutcome {
+    let Ok(entry) = registry.read(Kind::AlarmTarget, &target.metadata.name).await else {
+        return SaveOutcome::Unreachable;
+    };
+    let Some(mut object) = entry.map(|entry| entry.object.into_object()) else { return SaveOutcome::Overtaken };
+    let is_ours =
+        |stored: &AlarmTarget| stored.metadata.uid == target.metadata.uid && courier.may_replace(&stored.status);
+    let Some(stored) = AlarmTarget::read(&object).filter(is_ours) else { return SaveOutcome::Overtaken };
+    if stored.status == *status {
+        return SaveOutcome::Stored;
+    }
+    if let Some(document) = object.as_document_mut() {
+        set_status(document, serde_json::json!(status));
+    }
+    match write_unless_changed(registry, object, Verdict::put).await {
+        Ok(true) => SaveOutcome::Stored,
+        Ok(false) => SaveOutcome::Overtaken,
+        Err(error) => {
+            tracing::debug!(alarmtarget = target.metadata.name, %error, "the alarms are not stored");
+            SaveOutcome::Unwritten
+        }
+    }
+}
+
+/// Asks the nodes at the same time. A node that does not answer costs a few seconds, and the message lacks its log.
+async fn with_logs(task: &AlarmsTask, mut message: AlarmMessage) -> AlarmMessage {
+    let wanted = std::mem::take(&mut message.wanted_logs);
+    let asked =
+        wanted.iter().map(|(_, log)| last_lines::of_node(&task.registry, &task.tunnels, &log.pod, &log.container));
+    for ((alarm, _), lines) in wanted.iter().zip(join_all(asked).await) {
+        message.add_log(alarm, &lines);
+    }
+    message
+}

@@ -1,0 +1,158 @@
+//! Tests of alarms with a real etcd and receivers on loopback. `apiserver/alarms` has the rules in virtual time.
+
+#[allow(dead_code, reason = "the tests of clusters use the rest")]
+#[path = "../../tests/src/alarm_receiver.rs"]
+mod receiver;
+
+use std::time::Duration;
+
+use minipod_apiserver::serve::Config;
+use minipod_apiserver_problems::Patience;
+use minipod_apiserver_storage::Storage;
+use minipod_proto::{
+    Kind,
+    alarms::{AlarmTarget, AlarmTargetStatus},
+    data_kinds::new_object,
+    manifest,
+    v1::{AlarmTestRequest, ObjectMeta, Secret, UpdateRequest, alarms_client::AlarmsClient},
+};
+use receiver::{AlarmReceiver, ReceiverMood, URL_SECRET, news_in};
+use serde_json::{Value as Json, json};
+
+use crate::support::{Cluster, Etcd, Server, config, create, delete, eventually, get};
+
+fn hasten(config: &mut Config) {
+    (config.problem_patience, config.node_grace) = (Patience::divided_by(100), Duration::from_secs(3));
+    config.settings.values.has_controllers = false;
+}
+
+async fn add_target(server: &Server, name: &str, receiver: &AlarmReceiver, mut spec: Json) {
+    let meta = |namespace: &str| ObjectMeta { namespace: namespace.into(), name: name.into(), ..ObjectMeta::default() };
+    let data = [("url".to_owned(), receiver.url().into())].into();
+    let secret = Secret { metadata: Some(meta("kube-system")), data, ..Secret::default() };
+    server.until_cache_is_filled().await;
+    server.objects().await.create(create(secret)).await.expect("a Secret");
+    spec["secretName"] = name.into();
+    server.objects().await.create(create(new_object(Kind::AlarmTarget, &meta(""), &spec))).await.expect("a target");
+}
+
+fn webhook() -> Json {
+    json!({"format": "Alertmanager", "groupSeconds": 1, "clusterName": "home"})
+}
+
+/// Makes a problem that needs no node, and that counts at once.
+async fn fail_job(server: &Server) {
+    let pod = "{restartPolicy: Never, containers: [{name: a, image: a}]}";
+    let text =
+        format!("{{apiVersion: batch/v1, kind: Job, metadata: {{name: import}}, spec: {{template: {{spec: {pod}}}}}}}");
+    let job = manifest::parse(&text).expect("a Job").remove(0);
+    let mut job = server.objects().await.create(create(job)).await.expect("created").into_inner();
+    let now = minipod_proto::v1::Time::from(minipod_clock::now());
+    let conditions = ["FailureTarget", "Failed"].map(|name| {
+        json!({"type": name, "status": "True", "reason": "DeadlineExceeded", "message": "too slow", "lastTransitionTime": now})
+    });
+    let status = json!({"startTime": now, "conditions": conditions});
+    minipod_apiserver_kinds::set_status(job.as_document_mut().expect("a document"), status);
+    server.objects().await.update_status(UpdateRequest { object: Some(job), dry_run: false }).await.expect("failed");
+}
+
+async fn status_when(server: &Server, name: &str, holds: fn(&AlarmTargetStatus) -> bool) -> AlarmTargetStatus {
+    eventually("the status of the target", || async {
+        let object =
+            server.objects().await.get(get("AlarmTarget", "", name)).await.map_err(|error| error.to_string())?;
+        let status = AlarmTarget::read(object.get_ref()).expect("a target").status;
+        if holds(&status) { Ok(status) } else { Err(format!("{status:?}")) }
+    })
+    .await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_problem_is_told_once_beside_bad_receivers_and_across_a_restart() {
+    let mut cluster = Cluster::with(hasten).await;
+    let (good, hanging, away) =
+        (AlarmReceiver::start().await, AlarmReceiver::start().await, AlarmReceiver::start().await);
+    hanging.set_mood(ReceiverMood::Hanging);
+    away.set_mood(ReceiverMood::Answering("404 No".into(), format!("Cannot POST {}", away.url())));
+    cluster.server.until_cache_is_filled().await;
+    fail_job(&cluster.server).await;
+    // These targets hear only of their namespace, and so not of each other's failures.
+    for (name, receiver) in [("a-hanging", &hanging), ("away", &away), ("good", &good)] {
+        let mut spec = webhook();
+        spec["namespaces"] = json!(["default"]);
+        add_target(&cluster.server, name, receiver, spec).await;
+    }
+    let begun = good.until_news("JobFailed", false).await;
+    assert!(begun.len() == 1 && begun[0].object == "job/import" && begun[0].cause.contains("too slow"), "{begun:?}");
+    hanging.until("a request", |requests| !requests.is_empty()).await;
+    status_when(&cluster.server, "good", |status| status.delivered_at.is_some()).await;
+    let failing = status_when(&cluster.server, "away", |status| status.failing_since.is_some()).await;
+    assert_eq!(failing.failure, "the receiver answers with 404 Not Found");
+
+    let mut again = config(&cluster.etcd);
+    hasten(&mut again);
+    cluster.server.stop().await;
+    cluster.server = Server::start(again).await;
+    cluster.server.until_cache_is_filled().await;
+    cluster.server.objects().await.delete(delete("Job", "default", "import")).await.expect("deleted");
+    assert_eq!(good.until_news("JobFailed", true).await.len(), 2);
+    assert_eq!(good.requests().len(), 2);
+
+    status_when(&cluster.server, "away", |status| status.alarms.iter().all(|alarm| alarm.ended_at.is_some())).await;
+    away.set_mood(ReceiverMood::Taking);
+    assert_eq!(away.until_news("JobFailed", true).await.len(), 1, "one message has the beginning and the end");
+    status_when(&cluster.server, "away", |status| status.failing_since.is_none() && status.alarms.is_empty()).await;
+    for event in cluster.history().await.into_iter().flat_map(|(_, events)| events) {
+        let value = String::from_utf8_lossy(event.value.as_deref().unwrap_or_default()).into_owned();
+        assert!(event.key.starts_with(b"/minipod/secrets/") || !value.contains(URL_SECRET), "{value}");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_heartbeat_needs_no_write_and_a_lost_store_is_told() {
+    let mut etcd = Etcd::start();
+    let mut hasty = config(&etcd);
+    hasten(&mut hasty);
+    let server = Server::start(hasty).await;
+    let (chat, alive) = (AlarmReceiver::start().await, AlarmReceiver::start().await);
+    add_target(&server, "chat", &chat, webhook()).await;
+    add_target(&server, "alive", &alive, json!({"format": "Heartbeat", "heartbeatSeconds": 1})).await;
+    status_when(&server, "alive", |status| status.delivered_at.is_some()).await;
+    let store = Storage::connect(&[etcd.address()], &Default::default(), 128).expect("the store");
+    let writes = || store.last_writes("/minipod/documents/minipod.dev/alarmtargets/");
+    let (before, calls) = (writes().await.expect("read"), alive.requests().len());
+    alive.until("three more calls", |requests| requests.len() >= calls + 3).await;
+    assert_eq!((writes().await.expect("read"), before.len()), (before.clone(), 2));
+
+    etcd.kill();
+    let calls = alive.requests().len();
+    chat.until_news("StoreDown", false).await;
+    assert!(alive.requests().len() <= calls + 1, "only a call that was under way may arrive");
+    etcd.run();
+    chat.until_news("StoreDown", true).await;
+    assert_eq!(news_in(&chat.requests()).iter().filter(|news| news.kind == "StoreDown").count(), 2);
+    assert!(alive.requests().len() > calls + 1);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_test_reports_the_answer_of_the_receiver() {
+    let (cluster, receiver) = (Cluster::start().await, AlarmReceiver::start().await);
+    add_target(&cluster.server, "chat", &receiver, json!({"format": "Slack"})).await;
+    let mut api = AlarmsClient::new(cluster.server.channel().await);
+    let of = |name: &str| AlarmTestRequest { name: name.into(), ..AlarmTestRequest::default() };
+    let taken = api.test(of("chat")).await.expect("a result").into_inner();
+    assert_eq!((taken.status, taken.answer.as_str(), taken.failure.as_str()), (200, "ok", ""));
+    assert!(receiver.requests()[0].body.contains("minipod: AlarmTest alarmtarget/chat"));
+    assert_eq!(api.test(of("other")).await.expect_err("unknown").code(), tonic::Code::NotFound);
+
+    receiver.set_mood(ReceiverMood::Answering("401 No".into(), format!("who is {URL_SECRET}?")));
+    let target = Some(new_object(Kind::AlarmTarget, &ObjectMeta::default(), &json!({"format": "Ntfy"})));
+    let new = AlarmTestRequest { target, secret: [("url".to_owned(), receiver.url())].into(), ..of("new") };
+    let refused = api.test(new).await.expect("a result").into_inner();
+    assert!(refused.answer == "who is …?" && refused.advice.contains("--token-file"), "{refused:?}");
+
+    let example = manifest::parse(include_str!("../../deploy/examples/alarms.yaml")).expect("a target").remove(0);
+    cluster.server.objects().await.create(create(example)).await.expect("created");
+    let missing = api.test(of("shop")).await.expect("a result").into_inner().failure;
+    assert!(missing.starts_with("the Secret kube-system/alarm-shop is missing"), "{missing}");
+    assert_eq!(status_when(&cluster.server, "shop", |status| status.failing_since.is_some()).await.failure, missing);
+}

@@ -1,0 +1,269 @@
+//! `alarms add`: tests a URL, and then writes an AlarmTarget with its Secret.
+
+use std::collections::BTreeMap;
+use std::io::Read as _;
+use std::path::{Path, PathBuf};
+
+use clap::{Args, ValueEnum};
+use minipod_client::Query;
+use minipod_proto::alarms::{AlarmFormat, AlarmTarget, AlarmTargetSpec, CA_KEY, MinSeverity, TOKEN_KEY, URL_KEY};
+use minipod_proto::data_kinds::{SECRETS_NAMESPACE, new_object};
+use minipod_proto::v1::{AlarmTestRequest, Node, Object, Secret};
+use minipod_proto::{Kind, Resource, names};
+
+use super::{HOW_TO_ADD, scope, secret_name, targets, test};
+use crate::args;
+use crate::connection::Connection;
+use crate::console::{print, print_note};
+use crate::error::CliError;
+use crate::operations::{self, named};
+
+/// The largest file with a URL, a token or certificates.
+const MAX_FILE_BYTES: u64 = 512 << 10;
+/// The longest name of a cluster that the API server accepts.
+const CLUSTER_NAME_CHARS: usize = 63;
+
+#[derive(Debug, Args)]
+pub struct AddAlarmArgs {
+    /// A name for the target, such as phone.
+    name: String,
+    /// The receiver's URL, which is a password. With -, minictl reads it from standard input.
+    #[arg(required_unless_present = "url_file")]
+    url: Option<String>,
+    /// A file with the URL.
+    #[arg(long, value_name = "FILE", conflicts_with = "url")]
+    url_file: Option<PathBuf>,
+    /// The format that the receiver takes. The URLs of Slack, ntfy.sh, healthchecks.io and Uptime Kuma need none.
+    #[arg(long, value_enum)]
+    format: Option<FormatName>,
+    /// A file with a token, which each request has in the header `Authorization: Bearer`.
+    #[arg(long, value_name = "FILE")]
+    token_file: Option<PathBuf>,
+    /// A file with the certificate of the receiver's private CA.
+    #[arg(long, value_name = "FILE")]
+    ca_file: Option<PathBuf>,
+    /// Send only the problems of these namespaces, with commas between them [default: all problems].
+    #[arg(long, value_name = "NAMES", value_delimiter = ',')]
+    namespaces: Vec<String>,
+    /// With critical, send no warnings.
+    #[arg(long, value_name = "SEVERITY", value_parser = ["warning", "critical"], default_value = "warning")]
+    min_severity: String,
+    /// Add the last lines of a crashing container. Logs can have passwords and personal data.
+    #[arg(long)]
+    with_logs: bool,
+    /// The name of the cluster in the messages [default: that of another target, or the name of the oldest node].
+    #[arg(long, value_name = "NAME")]
+    cluster_name: Option<String>,
+    /// How long a message waits for further problems, from 1s to 1m. The other waits grow with it [default: 10s].
+    #[arg(long, value_name = "TIME", value_parser = whole_seconds)]
+    group_wait: Option<u32>,
+    /// For a heartbeat: the time between two calls [default: 1m].
+    #[arg(long, value_name = "TIME", value_parser = whole_seconds)]
+    every: Option<u32>,
+    /// Send no test message, for a receiver that does not run yet.
+    #[arg(long)]
+    no_test: bool,
+}
+
+#[derive(Debug, Clone, Copy, ValueEnum)]
+enum FormatName {
+    /// The JSON that Alertmanager posts to a webhook.
+    #[value(alias = "webhook")]
+    Alertmanager,
+    /// Slack's incoming webhook.
+    Slack,
+    /// A topic of ntfy.
+    Ntfy,
+    /// No messages, but regular calls while the cluster works.
+    Heartbeat,
+}
+
+fn whole_seconds(text: &str) -> Result<u32, String> {
+    let time = args::duration(text)?;
+    let seconds = u32::try_from(time.as_secs()).ok().filter(|seconds| *seconds > 0 && time.subsec_nanos() == 0);
+    seconds.ok_or_else(|| "want whole seconds, such as 30s or 1m".to_owned())
+}
+
+/// Refuses a name without showing it if the user has mixed up name and URL.
+pub(super) fn check_name(name: &str) -> Result<(), CliError> {
+    if name.contains("://") {
+        return Err(CliError::usage("the name of the target is a URL", format!("the name comes first: {HOW_TO_ADD}")));
+    }
+    let invalid = |why| CliError::usage(format!("the name {name:?} is invalid: {why}"), "name it phone, or team-chat");
+    names::dns_subdomain(name).map_err(invalid)
+}
+
+/// The text of a file, or of standard input for `-`, without the blanks around it.
+fn read_text(path: &Path) -> Result<String, CliError> {
+    let source: Box<dyn std::io::Read> = match path == Path::new("-") {
+        true => Box::new(std::io::stdin()),
+        false => Box::new(std::fs::File::open(path).map_err(CliError::file("read", path))?),
+    };
+    let mut text = String::new();
+    let bytes = source.take(MAX_FILE_BYTES).read_to_string(&mut text).map_err(CliError::file("read", path))?;
+    let text = text.trim_start_matches('\u{feff}').trim();
+    if text.is_empty() || bytes as u64 == MAX_FILE_BYTES {
+        return Err(CliError::usage(
+            format!("{} is empty or too large", path.display()),
+            "want at most 512 KiB of text",
+        ));
+    }
+    Ok(text.to_owned())
+}
+
+/// The format of a URL that can have only one. The error does not show the URL.
+fn format_of(url: &str, wanted: Option<FormatName>) -> Result<AlarmFormat, CliError> {
+    let parsed = url.parse::<http::Uri>().ok().filter(|uri| matches!(uri.scheme_str(), Some("http" | "https")));
+    let hint = "want one URL that begins with https:// or http://, such as https://ntfy.sh/TOPIC";
+    let uri = parsed.ok_or_else(|| CliError::usage("the URL is invalid", hint))?;
+    let host = uri.host().unwrap_or_default().to_ascii_lowercase();
+    Ok(match (wanted, host.as_str()) {
+        (Some(FormatName::Alertmanager), _) => AlarmFormat::Alertmanager,
+        (Some(FormatName::Slack), _) => AlarmFormat::Slack,
+        (Some(FormatName::Ntfy), _) | (None, "ntfy.sh") => AlarmFormat::Ntfy,
+        (Some(FormatName::Heartbeat), _) | (None, "hc-ping.com") => AlarmFormat::Heartbeat,
+        // Slack's other URLs start workflows, which take another JSON.
+        (None, "hooks.slack.com") if uri.path().starts_with("/services/") => AlarmFormat::Slack,
+        (None, _) if uri.path().contains("/api/push/") => AlarmFormat::Heartbeat,
+        (None, _) => {
+            let hint = "add --format alertmanager, slack, ntfy or heartbeat";
+            return Err(CliError::usage("the URL does not show which format its receiver takes", hint));
+        }
+    })
+}
+
+impl AddAlarmArgs {
+    /// The data of the Secret.
+    fn secret(&self) -> Result<BTreeMap<String, String>, CliError> {
+        let url = match self.url.as_deref() {
+            Some(url) if url != "-" => url.to_owned(),
+            _ => read_text(self.url_file.as_deref().unwrap_or(Path::new("-")))?,
+        };
+        let mut data = BTreeMap::from([(URL_KEY.to_owned(), url)]);
+        for (key, file) in [(TOKEN_KEY, &self.token_file), (CA_KEY, &self.ca_file)] {
+            data.extend(file.as_deref().map(read_text).transpose()?.map(|text| (key.to_owned(), text)));
+        }
+        Ok(data)
+    }
+
+    /// The spec without the name of the cluster.
+    fn spec(&self, url: &str) -> Result<AlarmTargetSpec, CliError> {
+        let format = format_of(url, self.format.or(self.every.map(|_| FormatName::Heartbeat)))?;
+        let min_severity = if self.min_severity == "critical" { MinSeverity::Critical } else { MinSeverity::Warning };
+        let has_message_options = !self.namespaces.is_empty()
+            || min_severity == MinSeverity::Critical
+            || self.with_logs
+            || self.group_wait.is_some();
+        if format == AlarmFormat::Heartbeat && has_message_options {
+            let hint = "leave out --namespaces, --min-severity, --with-logs and --group-wait";
+            return Err(CliError::usage("a heartbeat gets no messages about problems", hint));
+        } else if format != AlarmFormat::Heartbeat && self.every.is_some() {
+            return Err(CliError::usage("only a heartbeat takes --every", "leave it out, or use --format heartbeat"));
+        }
+        Ok(AlarmTargetSpec {
+            format,
+            secret_name: secret_name(&self.name),
+            cluster_name: String::new(),
+            namespaces: self.namespaces.clone(),
+            min_severity,
+            with_logs: self.with_logs,
+            group_seconds: self.group_wait,
+            heartbeat_seconds: self.every,
+        })
+    }
+}
+
+/// A cluster has no name of its own. Its first machine is the thing by which its owner knows it.
+async fn default_cluster_name(connection: &Connection, known: Option<&AlarmTarget>) -> Result<String, CliError> {
+    if let Some(target) = known {
+        return Ok(target.spec.cluster_name.clone());
+    }
+    let nodes = connection.client.list::<Node>(&Query::all()).await?.items;
+    let oldest = nodes.iter().min_by_key(|node| node.meta().creation_timestamp.map(|time| time.seconds));
+    Ok(oldest.map_or("minipod", |node| node.name()).chars().take(CLUSTER_NAME_CHARS).collect())
+}
+
+async fn write(connection: &Connection, object: Object, exists: bool, is_dry_run: bool) -> Result<(), CliError> {
+    match exists {
+        true => connection.client.update_object(object, is_dry_run).await?,
+        false => connection.client.create_object(object, is_dry_run).await?,
+    };
+    Ok(())
+}
+
+/// Changes nothing unless the target is valid and has taken the test.
+pub(super) async fn run(connection: &Connection, options: &AddAlarmArgs) -> Result<(), CliError> {
+    let name = &options.name;
+    check_name(name)?;
+    if connection.has_namespace_flag {
+        return Err(CliError::usage("a target belongs to no namespace", "to limit its problems, use --namespaces"));
+    }
+    let secret = options.secret()?;
+    let url = secret.get(URL_KEY).map_or("", String::as_str);
+    let mut spec = options.spec(url)?;
+    let all = targets(connection).await?;
+    let before = all.iter().find(|target| target.metadata.name == *name);
+    spec.cluster_name = match &options.cluster_name {
+        Some(wanted) => wanted.clone(),
+        None => default_cluster_name(connection, before.or(all.first())).await?,
+    };
+    let mut meta = before.map_or_else(|| named("", name), |target| target.metadata.clone());
+    // The API server may write the status at any moment.
+    meta.resource_version.clear();
+    let mut object = new_object(Kind::AlarmTarget, &meta, &spec);
+    write(connection, object.clone(), before.is_some(), true).await?;
+    let request = AlarmTestRequest { name: name.clone(), target: Some(object.clone()), secret: secret.clone() };
+    let answer = if options.no_test { None } else { Some(test(connection, &request).await?) };
+
+    let secret_meta = named(SECRETS_NAMESPACE, &spec.secret_name);
+    let stored = operations::find(connection, Kind::Secret, &secret_meta).await?;
+    let stored = stored.and_then(|object| Secret::try_from(object).ok());
+    let has_same_url =
+        stored.as_ref().and_then(|stored| stored.data.get(URL_KEY)).is_some_and(|old| *old == url.as_bytes());
+    let is_updated = has_same_url && before.is_some_and(|old| old.spec.format == spec.format);
+    if let Some(old) = before.filter(|_| !is_updated) {
+        // Another receiver has heard of nothing, so it needs a target without a record.
+        operations::delete(connection, Kind::AlarmTarget, &old.metadata).await?;
+        object = new_object(Kind::AlarmTarget, &named("", name), &spec);
+    }
+    let has_secret = stored.is_some();
+    let mut new = stored.unwrap_or_else(|| Secret { metadata: Some(secret_meta), ..Secret::default() });
+    new.data = secret.into_iter().map(|(key, value)| (key, value.into())).collect();
+    write(connection, new.into(), has_secret, false).await?;
+    write(connection, object, is_updated, false).await?;
+
+    let verb = if before.is_some() { "configured" } else { "created" };
+    let is_heartbeat = spec.format == AlarmFormat::Heartbeat;
+    let gets = scope(&AlarmTarget { spec, ..AlarmTarget::default() });
+    let tested = answer.map_or("is not tested", |_| "has taken the test");
+    print(&format!("alarmtarget/{name} {verb}: it {tested}, and gets {gets}\n"))?;
+    if !is_heartbeat && all.is_empty() {
+        print_note!(
+            "a dead cluster sends nothing; add a heartbeat too: minictl alarms add alive URL --format heartbeat"
+        );
+    }
+    Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_format_is_guessed_only_where_it_is_certain() {
+        for (url, wanted) in [
+            ("https://hooks.slack.com/services/T/B/x", Some(AlarmFormat::Slack)),
+            ("https://hooks.slack.com/triggers/T/1/x", None),
+            ("https://me:pw@NTFY.sh:443/topic", Some(AlarmFormat::Ntfy)),
+            ("https://ntfy.sh.example.org/topic", None),
+            ("https://ntfy.sh@example.org/topic", None),
+            ("https://hc-ping.com/1234", Some(AlarmFormat::Heartbeat)),
+            ("http://[2001:db8::1]:3001/api/push/x?status=up&ping=", Some(AlarmFormat::Heartbeat)),
+            ("ntfy.sh/topic", None),
+            ("ntfy://ntfy.sh/topic", None),
+            ("https://ntfy.sh/a b", None),
+        ] {
+            assert_eq!(format_of(url, None).ok(), wanted, "{url}");
+        }
+    }
+}

@@ -1,0 +1,150 @@
+//! `alarms`: the targets that hear of the cluster's problems. No command prints a target's URL.
+
+mod add;
+
+use clap::Subcommand;
+use minipod_client::{ClientError, Query};
+use minipod_proto::Kind;
+use minipod_proto::alarms::{AlarmFormat, AlarmTarget, DEFAULT_HEARTBEAT_SECONDS, MinSeverity};
+use minipod_proto::data_kinds::SECRETS_NAMESPACE;
+use minipod_proto::v1::{AlarmTestRequest, Time};
+
+use crate::connection::Connection;
+use crate::console::{print, print_table_or, print_warning};
+use crate::error::CliError;
+use crate::operations::{self, named};
+use crate::view::{age, table::Table, text};
+
+const HOW_TO_ADD: &str = "minictl alarms add NAME URL";
+
+#[derive(Debug, Subcommand)]
+pub enum AlarmsCommand {
+    /// Send a test message to a URL, and make it a target if it takes the message. This replaces a target of that name.
+    Add(add::AddAlarmArgs),
+    /// List the targets, with their last delivery and their failures.
+    #[command(alias = "ls")]
+    List,
+    /// Make the API server send a test message, and show the receiver's answer.
+    Test {
+        /// The name of the target.
+        target: String,
+    },
+    /// Delete a target and its URL. The receiver gets no message about the end of open problems.
+    #[command(alias = "rm", alias = "delete")]
+    Remove {
+        /// The name of the target.
+        target: String,
+    },
+}
+
+/// Runs a subcommand of `alarms`.
+pub async fn run(connection: &Connection, command: &AlarmsCommand) -> Result<(), CliError> {
+    match command {
+        AlarmsCommand::Add(options) => add::run(connection, options).await,
+        AlarmsCommand::List => list(&targets(connection).await?),
+        AlarmsCommand::Test { target } => {
+            let name = find(&targets(connection).await?, target)?.metadata.name.clone();
+            let answer = test(connection, &AlarmTestRequest { name, ..AlarmTestRequest::default() }).await?;
+            print(&format!("alarmtarget/{target} has taken the test: {answer}\n"))
+        }
+        AlarmsCommand::Remove { target } => remove(connection, target).await,
+    }
+}
+
+/// The name of the Secret that `add` writes.
+fn secret_name(target: &str) -> String {
+    format!("alarm-{target}")
+}
+
+fn explain_old_server(error: ClientError) -> CliError {
+    // An older API server refuses the list of a kind that it does not know as invalid.
+    match error {
+        ClientError::Unsupported { .. } | ClientError::Invalid { .. } => {
+            CliError::failed("this API server is too old for alarms", "upgrade all API servers")
+        }
+        other => other.into(),
+    }
+}
+
+async fn targets(connection: &Connection) -> Result<Vec<AlarmTarget>, CliError> {
+    let listed = connection.client.list_objects(Kind::AlarmTarget, &Query::all()).await.map_err(explain_old_server)?;
+    Ok(listed.items.iter().filter_map(AlarmTarget::read).collect())
+}
+
+fn find<'a>(all: &'a [AlarmTarget], name: &str) -> Result<&'a AlarmTarget, CliError> {
+    add::check_name(name)?;
+    all.iter().find(|target| target.metadata.name == name).ok_or_else(|| {
+        let names: Vec<&str> = all.iter().map(|target| target.metadata.name.as_str()).collect();
+        CliError::unknown("alarm target", name, &names, HOW_TO_ADD)
+    })
+}
+
+/// Returns the status and the start of the receiver's answer.
+async fn test(connection: &Connection, request: &AlarmTestRequest) -> Result<String, CliError> {
+    let result = connection.client.test_alarm_target(request).await.map_err(|error| match error {
+        ClientError::Unsupported { .. } => explain_old_server(error),
+        other => other.into(),
+    })?;
+    let answer = text::line(&result.answer);
+    if result.failure.is_empty() {
+        return Ok(format!("{} {answer}", result.status).trim_end().to_owned());
+    }
+    let outcome = if request.target.is_some() { "is not saved" } else { "has not taken the test" };
+    let quoted = if result.failure.contains(&*answer) { String::new() } else { format!(": {answer}") };
+    let failure = text::line(&result.failure);
+    Err(CliError::failed(format!("target {} {outcome}: {failure}{quoted}", request.name), text::line(&result.advice)))
+}
+
+fn list(all: &[AlarmTarget]) -> Result<(), CliError> {
+    let now: Time = minipod_clock::now().into();
+    let mut table = Table::new(&["NAME", "FORMAT", "GETS", "OPEN", "STATE"]);
+    for target in all {
+        let open = target.status.alarms.iter().filter(|alarm| alarm.ended_at.is_none());
+        let open: usize = open.map(|alarm| alarm.further.len().max(1)).sum();
+        let (name, format) = (target.metadata.name.clone(), format!("{:?}", target.spec.format).to_lowercase());
+        table.row([name, format, scope(target), open.to_string(), state(target, now)]);
+    }
+    print_table_or(&table, &format!("there are no alarm targets; add one: {HOW_TO_ADD}"))?;
+    for AlarmTarget { metadata, status, .. } in all.iter().filter(|target| target.status.failing_since.is_some()) {
+        print_warning!("{}: {}; try minictl alarms test {}", metadata.name, status.failure, metadata.name);
+    }
+    Ok(())
+}
+
+/// The things that a target gets, such as `critical problems of shop, with logs`.
+fn scope(target: &AlarmTarget) -> String {
+    let spec = &target.spec;
+    if spec.format == AlarmFormat::Heartbeat {
+        let seconds = spec.heartbeat_seconds.unwrap_or(DEFAULT_HEARTBEAT_SECONDS);
+        return format!("a call every {}", age::human(seconds.into()));
+    }
+    let which = if spec.min_severity == MinSeverity::Critical { "critical" } else { "all" };
+    let places = if spec.namespaces.is_empty() { String::new() } else { format!(" of {}", spec.namespaces.join(",")) };
+    format!("{which} problems{places}{}", if spec.with_logs { ", with logs" } else { "" })
+}
+
+fn state(target: &AlarmTarget, now: Time) -> String {
+    let status = &target.status;
+    let waiting = if status.alarms.iter().any(|alarm| alarm.is_news()) { "; a message waits" } else { "" };
+    let state = match (status.failing_since, status.delivered_at) {
+        (Some(_), _) => format!("failing for {}", age::since(status.failing_since, now)),
+        (None, None) => "nothing sent yet".to_owned(),
+        (None, time) if target.spec.format == AlarmFormat::Heartbeat => {
+            format!("working for {}", age::since(time, now))
+        }
+        (None, time) => format!("last message {} ago", age::since(time, now)),
+    };
+    state + waiting
+}
+
+async fn remove(connection: &Connection, name: &str) -> Result<(), CliError> {
+    let all = targets(connection).await?;
+    let target = find(&all, name)?;
+    operations::delete(connection, Kind::AlarmTarget, &target.metadata).await?;
+    let secret = &target.spec.secret_name;
+    if *secret != secret_name(name) || all.iter().filter(|other| other.spec.secret_name == *secret).count() > 1 {
+        return print(&format!("alarmtarget/{name} deleted; the Secret {SECRETS_NAMESPACE}/{secret} stays\n"));
+    }
+    operations::delete(connection, Kind::Secret, &named(SECRETS_NAMESPACE, secret)).await?;
+    print(&format!("alarmtarget/{name} deleted\n"))
+}

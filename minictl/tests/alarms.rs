@@ -1,0 +1,119 @@
+//! `minictl alarms` against a fake API server.
+
+use minipod_client::fake::Fake;
+use minipod_proto::Kind;
+use minipod_proto::alarms::{AlarmFormat, AlarmTarget};
+use minipod_proto::v1::{AlarmTestResult, Document, ObjectMeta, Secret};
+use serde_json::json;
+
+use crate::support::*;
+
+// The fake sends nothing to these URLs.
+const URL: &str = "https://ntfy.sh/hidden-topic";
+const OTHER_URL: &str = "https://ntfy.sh/hidden-other";
+
+fn taken() -> AlarmTestResult {
+    AlarmTestResult { status: 200, answer: "ok".into(), ..AlarmTestResult::default() }
+}
+
+fn stored(fake: &Fake, name: &str) -> Option<AlarmTarget> {
+    AlarmTarget::read(&fake.stored(Kind::AlarmTarget, name)?)
+}
+
+/// The Secret's data as `KEY=VALUE`, with blanks between them.
+fn secret(fake: &Fake) -> Option<String> {
+    let secret = Secret::try_from(fake.stored(Kind::Secret, "kube-system/alarm-phone")?).ok()?;
+    let pairs = secret.data.iter().map(|(key, value)| format!("{key}={}", String::from_utf8_lossy(value)));
+    Some(pairs.collect::<Vec<_>>().join(" "))
+}
+
+#[tokio::test]
+async fn a_target_is_stored_only_after_it_has_taken_the_test() {
+    let (fake, dir) = (fake().await, tempfile::tempdir().expect("a directory"));
+    fake.answer_alarm_tests(taken());
+    let token = file(dir.path(), "token", "tk_hidden\n");
+    let words = ["alarms", "add", "phone", "-", "--token-file", &token, "--namespaces", "shop", "--with-logs"];
+    let added = minictl_with_input(&fake, &words, format!("{URL}\r\n").as_bytes()).await;
+    let wanted = "alarmtarget/phone created: it has taken the test, and gets all problems of shop, with logs\n";
+    assert_eq!(ok(&added), wanted);
+    let first = stored(&fake, "phone").expect("the target");
+    assert_eq!((first.spec.format, first.spec.cluster_name.as_str()), (AlarmFormat::Ntfy, "node-a"));
+    assert_eq!(secret(&fake), Some(format!("token=tk_hidden url={URL}")));
+    assert_eq!(fake.alarm_tests()[0].secret["url"], URL);
+    assert!(!format!("{first:?}").contains("hidden"));
+
+    let (failure, advice) = ("the receiver answers with 403".into(), "check the token".into());
+    fake.answer_alarm_tests(AlarmTestResult { failure, advice, status: 403, answer: "no\u{1b}[2J".into() });
+    let refused = minictl(&fake, &["alarms", "add", "phone", OTHER_URL]).await;
+    assert_eq!(refused.code, Some(1));
+    assert!(refused.stderr.contains("is not saved: the receiver answers with 403: no"), "{}", refused.stderr);
+    assert!(refused.stderr.contains("check the token") && !refused.stderr.contains('\u{1b}'), "{}", refused.stderr);
+    assert_eq!(
+        (stored(&fake, "phone"), secret(&fake)),
+        (Some(first.clone()), Some(format!("token=tk_hidden url={URL}")))
+    );
+    assert_eq!(minictl(&fake, &["alarms", "test", "phone"]).await.code, Some(1));
+
+    fake.answer_alarm_tests(taken());
+    assert_eq!(
+        ok(&minictl(&fake, &["alarms", "test", "phone"]).await),
+        "alarmtarget/phone has taken the test: 200 ok\n"
+    );
+    ok(&minictl(&fake, &["alarms", "add", "phone", URL, "--no-test"]).await);
+    let same = stored(&fake, "phone").expect("the target");
+    assert!(same.metadata.uid == first.metadata.uid && !same.spec.with_logs, "the receiver keeps its record");
+    assert_eq!((secret(&fake), fake.alarm_tests().len()), (Some(format!("url={URL}")), 4));
+    let deletions = fake.calls("delete");
+    ok(&minictl(&fake, &["alarms", "add", "phone", OTHER_URL]).await);
+    assert_eq!((secret(&fake), fake.calls("delete")), (Some(format!("url={OTHER_URL}")), deletions + 1));
+
+    assert_eq!(ok(&minictl(&fake, &["alarms", "remove", "phone"]).await), "alarmtarget/phone deleted\n");
+    assert_eq!((stored(&fake, "phone"), secret(&fake)), (None, None));
+}
+
+#[tokio::test]
+async fn mistakes_are_refused_without_showing_the_url() {
+    let fake = fake().await;
+    for (words, wanted) in [
+        (&["add", URL, "phone"][..], "the name comes first"),
+        (&["test", URL], "the name comes first"),
+        (&["add", "phone", "ntfy.sh/hidden"], "begins with https://"),
+        (&["add", "phone", "https://example.org/hidden"], "add --format"),
+        (&["add", "phone", URL, "-n", "shop"], "use --namespaces"),
+        (&["add", "phone", URL, "--every", "1m", "--with-logs"], "a heartbeat gets no messages"),
+        (&["add", "phone", URL, "--format", "ntfy", "--every", "1m"], "only a heartbeat"),
+        (&["add", "phone", URL, "--group-wait", "1500ms"], "want whole seconds"),
+        (&["add", "phone", "-"], "is empty"),
+        (&["add", "phone", URL], "too old for alarms"),
+        (&["remove", "phone"], "there is none yet"),
+    ] {
+        let ran = minictl(&fake, &[&["alarms"][..], words].concat()).await;
+        assert!(ran.code != Some(0) && ran.stderr.contains(wanted), "{words:?}: {}", ran.stderr);
+        assert!(!ran.stderr.contains("hidden") && ran.stdout.is_empty(), "{words:?}: {}", ran.stderr);
+    }
+    assert_eq!((stored(&fake, "phone"), secret(&fake)), (None, None));
+}
+
+#[tokio::test]
+async fn the_list_shows_a_failing_target() {
+    let fake = fake().await;
+    let failing =
+        json!({"failingSince": "2020-01-01T00:00:00Z", "failure": "it is away", "alarms": [{"further": ["1", "2"]}]});
+    for (name, content) in [
+        ("alive", json!({"spec": {"format": "Heartbeat"}})),
+        ("chat", json!({"spec": {"format": "Slack", "minSeverity": "critical"}, "status": failing})),
+    ] {
+        let mut document = Document::empty(Kind::AlarmTarget);
+        document.set_content(content);
+        document.metadata = Some(ObjectMeta { name: name.into(), ..ObjectMeta::default() });
+        fake.put(document);
+    }
+    let listed = minictl(&fake, &["alarms", "list"]).await;
+    let rows: Vec<String> =
+        ok(&listed).lines().map(|row| row.split_whitespace().collect::<Vec<_>>().join(" ")).collect();
+    assert_eq!(rows[..2], ["NAME FORMAT GETS OPEN STATE", "alive heartbeat a call every 60s 0 nothing sent yet"]);
+    assert!(
+        rows[2].starts_with("chat slack critical problems 2 failing for ") && rows[2].ends_with("; a message waits")
+    );
+    assert!(listed.stderr.contains("chat: it is away; try minictl alarms test chat"), "{}", listed.stderr);
+}
