@@ -48,9 +48,8 @@ async fn fail_job(server: &Server) {
     let job = manifest::parse(&text).expect("a Job").remove(0);
     let mut job = server.objects().await.create(create(job)).await.expect("created").into_inner();
     let now = minipod_proto::v1::Time::from(minipod_clock::now());
-    let conditions = ["FailureTarget", "Failed"].map(|name| {
-        json!({"type": name, "status": "True", "reason": "DeadlineExceeded", "message": "too slow", "lastTransitionTime": now})
-    });
+    let conditions = ["FailureTarget", "Failed"]
+        .map(|name| json!({"type": name, "status": "True", "message": "too slow", "lastTransitionTime": now}));
     let status = json!({"startTime": now, "conditions": conditions});
     minipod_apiserver_kinds::set_status(job.as_document_mut().expect("a document"), status);
     server.objects().await.update_status(UpdateRequest { object: Some(job), dry_run: false }).await.expect("failed");

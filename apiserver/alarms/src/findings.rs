@@ -108,7 +108,7 @@ impl Findings {
     }
 }
 
-/// `team` is the namespace for which a problem of the whole cluster is told, and otherwise empty.
+/// `team` is the namespace that hears of a problem of the whole cluster, and otherwise empty.
 fn alarm_id(problem_id: &str, team: &str) -> String {
     format!("{:016x}", fnv(problem_id.bytes().chain([0]).chain(team.bytes())))
 }

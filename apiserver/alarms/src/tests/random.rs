@@ -7,7 +7,7 @@ use super::*;
 /// Longer than a takeover and the pause between two writes. Some server stores a problem that lasts this long.
 const LASTING_SECONDS: u64 = 60;
 
-/// Each problem has a new name, so that each must be told once as begun, and once as ended.
+/// Each problem has a new name, so the receiver must hear of one beginning and one end for each name.
 fn history(seed: u64) {
     let mut random = fastrand::Rng::with_seed(seed);
     let mut world = World::new(random.usize(1..=3));

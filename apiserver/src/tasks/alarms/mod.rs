@@ -1,6 +1,6 @@
 //! Sends the messages about problems, and the heartbeats. `minipod_apiserver_alarms` decides each step.
 //!
-//! Each AlarmTarget has a task of its own, so a receiver that hangs delays no other one. Without a target, nothing runs.
+//! Each AlarmTarget has a task of its own, so a receiver that hangs delays no other one.
 
 mod service;
 mod worker;
