@@ -211,7 +211,7 @@ pub struct Config {
     #[arg(long = "kept-logs-max-size", value_name = "SIZE", default_value = "256Mi", value_parser = parse_log_size)]
     pub kept_logs_max_bytes: u64,
     /// Number of gone pods whose logs the node keeps at most.
-    #[arg(long, value_name = "NUMBER", default_value_t = 1_000, value_parser = clap::value_parser!(u64).range(1..=10_000))]
+    #[arg(long, default_value_t = 1_000, value_parser = clap::value_parser!(u64).range(1..=10_000))]
     pub kept_logs_max_pods: u64,
     /// How much the node keeps of the end of each container's log. At least 128Ki.
     #[arg(long = "kept-logs-tail-size", value_name = "SIZE", default_value = "256Ki", value_parser = parse_log_size)]
