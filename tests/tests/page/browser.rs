@@ -18,7 +18,8 @@ use tokio::sync::Mutex;
 const START: &str = r#"PATH=$PATH:/usr/sbin; ip link set lo up
     TMPDIR=$PWD exec chromium-headless-shell --no-sandbox --disable-gpu --disable-background-networking \
       --no-proxy-server --hide-scrollbars --remote-debugging-pipe --user-data-dir="$PWD/profile" \
-      --host-resolver-rules='MAP rebound.example 127.0.0.1, MAP * ~NOTFOUND, EXCLUDE 127.0.0.1' 3<&0 4>&1 </dev/null >&2"#;
+      --host-resolver-rules='MAP rebound.example 127.0.0.1, MAP * ~NOTFOUND, EXCLUDE 127.0.0.1' \
+      3<&0 4>&1 </dev/null >&2"#;
 
 /// The width and the height of a window.
 pub const LAPTOP: (u32, u32) = (1_280, 800);

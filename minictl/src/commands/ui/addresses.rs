@@ -287,7 +287,8 @@ mod tests {
         let rules = [("a.example", "/api(/|$)(.*)", "web"), ("*.example", "/", "web"), ("b.example", "/", "other")];
         let rules = rules.map(|(host, path, service)| {
             let backend = format!("{{service: {{name: {service}, port: {{number: 81}}}}}}");
-            format!("{{host: '{host}', http: {{paths: [{{path: '{path}', pathType: ImplementationSpecific, backend: {backend}}}]}}}}")
+            let path = format!("{{path: '{path}', pathType: ImplementationSpecific, backend: {backend}}}");
+            format!("{{host: '{host}', http: {{paths: [{path}]}}}}")
         });
         let ingress =
             object("networking.k8s.io/v1", "Ingress", "shop", &format!("spec: {{rules: [{}]}}", rules.join(", ")));

@@ -208,8 +208,9 @@ mod tests {
 
     #[test]
     fn the_state_of_an_app_tells_sleep_from_a_fault() {
-        let sleep = |reason: &str| json!([{"type": "Sleeping", "reason": reason, "message": "", "lastTransitionTime": "1970-01-01T00:00:10Z"}]);
-        let pods = |ready, updated| json!({"replicas": 2, "readyReplicas": ready, "availableReplicas": ready, "updatedReplicas": updated});
+        let since = "1970-01-01T00:00:10Z";
+        let sleep = |why| json!([{"type": "Sleeping", "reason": why, "message": "", "lastTransitionTime": since}]);
+        let pods = |ready: i64, new: i64| json!({"replicas": 2, "readyReplicas": ready, "availableReplicas": ready, "updatedReplicas": new});
         let late = json!([{"type": "Progressing", "reason": "ProgressDeadlineExceeded"}]);
         for (kind, status, health, text) in [
             (Kind::Deployment, pods(2, 2), Health::Good, "2 of 2 ready"),
