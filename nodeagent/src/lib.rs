@@ -35,6 +35,7 @@
 //!  claim_data               moves, saves and restores the data of claims
 //!  kubelet_port             the optional port 10250
 //!  pages                    the kubelet's metrics and summary
+//!  warnings                 nearly full disks and claims, a wrong clock, a login that is not renewed
 //!  stats                    measures cgroups, network interfaces and volumes
 //!  pod                      plans and performs the steps of pods
 //!  volumes, security        the pods' volumes; their user ids and kernel parameters
@@ -74,6 +75,7 @@ pub mod security;
 pub mod stats;
 pub mod streams;
 pub mod volumes;
+pub mod warnings;
 
 // Modules of other crates, under the names that the agent's own modules use.
 pub use minipod_component_base::{clock, report};

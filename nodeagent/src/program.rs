@@ -171,6 +171,8 @@ async fn run(mut config: Config, has_servers: bool) -> Result<(), String> {
         () = agent.keep_addresses() => {}
         // Never returns.
         () = agent.keep_sleep() => {}
+        // Never returns.
+        () = agent.warnings.keep() => {}
         () = until_end => {}
     }
     let pods = agent.drain(DRAIN_TIMEOUT).await;

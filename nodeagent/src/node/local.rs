@@ -9,8 +9,8 @@ use minipod_client::Servers;
 use minipod_component_base::ip::default_addresses;
 use minipod_proto::conditions::of_other_cluster;
 use minipod_proto::v1::{
-    DaemonEndpoint, EventReport, Node, NodeDaemonEndpoints, NodeGateway, NodeMovingAddresses, NodeStatus, RefusedPort,
-    Taint,
+    DaemonEndpoint, EventReport, Node, NodeDaemonEndpoints, NodeGateway, NodeMovingAddresses, NodeStatus, NodeWarnings,
+    RefusedPort, Taint,
 };
 
 use super::address::{addresses_towards, is_for_others, is_outdated, own_addresses};
@@ -108,6 +108,8 @@ pub struct NodeFindings {
     pub gateway: Option<NodeGateway>,
     /// `None` in a cluster without moving addresses.
     pub moving_addresses: Option<NodeMovingAddresses>,
+    /// `None` on a healthy node.
+    pub warnings: Option<NodeWarnings>,
     /// The devices of plugins, by resource.
     pub devices: BTreeMap<String, DeviceCount>,
     is_shutting_down: bool,
@@ -242,7 +244,7 @@ impl LocalNode {
         let other_cluster = if is_other_cluster { of_other_cluster(&self.name) } else { String::new() };
         let measured = Measured::now(&self.settings.data_dir, (network.is_set_up(), &reach), self.conditions());
         let mut last = lock(&self.last_status);
-        let NodeFindings { refused_ports, gateway, moving_addresses, devices, is_shutting_down, .. } =
+        let NodeFindings { refused_ports, gateway, moving_addresses, warnings, devices, is_shutting_down, .. } =
             lock(&self.findings).clone();
         let lack = network.problems.lack();
         let measured = Measured { other_cluster: &other_cluster, lack: lack.as_ref(), is_shutting_down, ..measured };
@@ -259,6 +261,7 @@ impl LocalNode {
         status.refused_ports = refused_ports;
         status.gateway = gateway.map(Box::new);
         status.moving_addresses = moving_addresses.map(Box::new);
+        status.warnings = warnings.map(Box::new);
         let mut peer = lock(&self.peer);
         peer.load_key(&self.settings.data_dir);
         status.network = Some(Box::new(peer.status(&network.encryption())));

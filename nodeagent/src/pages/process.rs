@@ -4,13 +4,12 @@ use std::path::Path;
 use std::time::Duration;
 
 use minipod_component_base::exposition::{Exposition, labels};
-use minipod_identity::Certificate;
-use minipod_identity::kubeconfig::Kubeconfig;
 use nix::sys::resource::{Resource, getrlimit};
 use nix::time::{ClockId, clock_gettime};
 
 use super::Pages;
 use crate::node::kernel_tables::numbers;
+use crate::warnings::login_certificate;
 
 pub(super) fn add(page: &mut Exposition, pages: &Pages) {
     let info = &pages.host.node.machine.info;
@@ -42,7 +41,6 @@ pub(super) fn add(page: &mut Exposition, pages: &Pages) {
 
 /// The time that is left of the certificate in a kubeconfig file.
 fn certificate_life(path: &Path) -> Option<Duration> {
-    let own = Kubeconfig::read(path).ok()?.login(None, path).ok()?.certificate?;
-    let end = Certificate::from_pem(&own.certificate).ok()?.not_after;
+    let end = login_certificate(path)?.not_after;
     Some(end.duration_since(minipod_clock::now()).unwrap_or_default())
 }

@@ -1,12 +1,14 @@
 //! Measures the file systems of volume claims, and the files of pods on the node's disk.
 
 use std::collections::BTreeMap;
+use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
 use minipod_proto::Resource;
 use minipod_proto::v1::{Pod, Volume};
+use nix::sys::statvfs::{FsFlags, statvfs};
 use serde::Serialize;
 
 use super::background::{Background, Timing};
@@ -23,13 +25,30 @@ const FILE_SYSTEMS: Timing =
 const DIRECTORIES: Timing =
     Timing { refresh: Duration::from_secs(60), patience: Duration::from_secs(1), expiry: Duration::from_secs(900) };
 
+/// The file system of a directory, and where it is.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct MeasuredDisk {
+    /// Its size and its use.
+    pub file_system: FileSystem,
+    /// Directories with the same device share their space.
+    pub device: u64,
+    /// Whether it is mounted for writing.
+    pub is_writable: bool,
+}
+
+fn disk_of(dir: &Path) -> Option<MeasuredDisk> {
+    let is_writable = !statvfs(dir).ok()?.flags().contains(FsFlags::ST_RDONLY);
+    Some(MeasuredDisk { file_system: FileSystem::of(dir)?, device: dir.metadata().ok()?.dev(), is_writable })
+}
+
 /// The file system behind a pod's link to a claim. A claim with an enforced size has the figures of its quota.
-fn claim_file_system(link: &Path) -> Option<FileSystem> {
-    let whole = FileSystem::of(link)?;
+fn disk_of_claim(link: &Path) -> Option<MeasuredDisk> {
+    let whole = disk_of(link)?;
     let quota = link.read_link().ok().and_then(|dir| Quota::of_directory(&dir).ok()?);
     let Some(Quota { used_bytes, limit_bytes }) = quota else { return Some(whole) };
     let available_bytes = limit_bytes.saturating_sub(used_bytes);
-    Some(FileSystem { available_bytes, capacity_bytes: limit_bytes, used_bytes, ..whole })
+    let file_system = FileSystem { available_bytes, capacity_bytes: limit_bytes, used_bytes, ..whole.file_system };
+    Some(MeasuredDisk { file_system, ..whole })
 }
 
 /// The name of a PersistentVolumeClaim.
@@ -55,7 +74,8 @@ pub type Directories = Arc<BTreeMap<PathBuf, Usage>>;
 /// The last measurements of disks.
 #[derive(Debug, Default)]
 pub struct Disks {
-    claims: Background<ClaimName, Option<FileSystem>>,
+    claims: Background<ClaimName, Option<MeasuredDisk>>,
+    of_node: Background<PathBuf, Option<MeasuredDisk>>,
     directories: Background<(), Directories>,
 }
 
@@ -63,12 +83,25 @@ impl Disks {
     /// The file systems of the claims that pods use, without those that do not answer. Blocks briefly.
     #[must_use]
     pub fn claims(&self, states: &PodStates, paths: &Paths) -> BTreeMap<ClaimName, FileSystem> {
+        self.of_claims(states, paths).into_iter().map(|(claim, disk)| (claim, disk.file_system)).collect()
+    }
+
+    /// The disks of directories of the node, without those that do not answer. Blocks briefly.
+    #[must_use]
+    pub fn of_directories<'a>(&self, wanted: impl IntoIterator<Item = &'a Path>) -> BTreeMap<PathBuf, MeasuredDisk> {
+        let jobs = wanted.into_iter().map(Path::to_owned).map(|dir| (dir.clone(), move || disk_of(&dir))).collect();
+        self.of_node.get(jobs, FILE_SYSTEMS).into_iter().filter_map(|(dir, found)| Some((dir, found?))).collect()
+    }
+
+    /// As [`Disks::claims`], with the place of each file system.
+    #[must_use]
+    pub fn of_claims(&self, states: &PodStates, paths: &Paths) -> BTreeMap<ClaimName, MeasuredDisk> {
         let mut jobs = BTreeMap::new();
         for (uid, state) in states.all().into_iter().filter(|(_, state)| state.has_volumes()) {
             for volume in &state.pod.spec().volumes {
                 if let Some(claim) = ClaimName::of(&state.pod, volume) {
                     let dir = paths.pod(&uid).volume(&volume.name);
-                    jobs.insert(claim, move || claim_file_system(&dir));
+                    jobs.insert(claim, move || disk_of_claim(&dir));
                 }
             }
         }

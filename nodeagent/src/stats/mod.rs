@@ -1,4 +1,5 @@
-//! Measures the machine, its pods and their volumes for the kubelet's pages. Nothing runs until somebody asks.
+//! Measures the machine, its pods and their volumes for the kubelet's pages and the node's warnings. Nothing runs until
+//! somebody asks.
 
 mod background;
 pub mod cgroup;

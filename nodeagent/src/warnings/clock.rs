@@ -1,0 +1,64 @@
+//! Decides when the node reports that its clock differs from that of its API server.
+
+use minipod_proto::v1::{ClockOffset, Time};
+
+/// A smaller difference harms nothing in the cluster. The warning ends at half of it.
+const OFF_SECONDS: i64 = 60;
+/// A single answer may have waited in a queue, or while the machine was suspended.
+const ANSWERS_IN_A_ROW: u8 = 3;
+
+#[derive(Debug, Default)]
+pub(super) struct ClockComparison {
+    /// The answers in a row that contradict the warning, or its absence.
+    contradictions: u8,
+}
+
+impl ClockComparison {
+    /// Updates the warning after an answer of `server`. The node's clock is `ahead_seconds` ahead of the answer's time.
+    pub fn follow(&mut self, warning: &mut Option<ClockOffset>, server: &str, time: Time, ahead_seconds: i64) {
+        let limit = if warning.is_some() { OFF_SECONDS / 2 } else { OFF_SECONDS };
+        let is_off = ahead_seconds.saturating_abs() >= limit;
+        let is_known = match warning {
+            Some(known) => is_off && known.server == server && is_close(known.ahead_seconds, ahead_seconds),
+            None => !is_off,
+        };
+        self.contradictions = if is_known { 0 } else { self.contradictions + 1 };
+        if self.contradictions == ANSWERS_IN_A_ROW {
+            self.contradictions = 0;
+            let since = warning.as_ref().and_then(|known| known.since).filter(|since| since.seconds <= time.seconds);
+            *warning =
+                is_off.then(|| ClockOffset { ahead_seconds, server: server.to_owned(), since: since.or(Some(time)) });
+        }
+    }
+}
+
+/// A clock that drifts must not cause a write for each second.
+fn is_close(known_seconds: i64, seconds: i64) -> bool {
+    known_seconds.abs_diff(seconds) <= (known_seconds.unsigned_abs() / 10).max(OFF_SECONDS.unsigned_abs())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_lasting_difference_is_reported_once() {
+        for (why, answers, want) in [
+            ("a small difference", &[59, -59, 59, 59][..], None),
+            ("late answers", &[500, 500, 0, 500, 500], None),
+            ("ahead", &[60, 60, 60], Some(60)),
+            ("behind", &[-9_000, -9_000, -9_000], Some(-9_000)),
+            ("it drifts", &[9_000, 9_000, 9_000, 9_100, 9_200, 9_300], Some(9_000)),
+            ("it jumps again", &[90, 90, 90, 9_000, 9_000, 9_000], Some(9_000)),
+            ("near the threshold", &[60, 60, 60, 40, 40, 40], Some(60)),
+            ("corrected", &[9_000, 9_000, 9_000, 0, 0, 0], None),
+            ("nonsense", &[i64::MIN; 4], Some(i64::MIN)),
+        ] {
+            let (mut comparison, mut warning) = (ClockComparison::default(), None);
+            for ahead_seconds in answers {
+                comparison.follow(&mut warning, "https://a:6443", Time::default(), *ahead_seconds);
+            }
+            assert_eq!(warning.map(|offset| offset.ahead_seconds), want, "{why}");
+        }
+    }
+}

@@ -1,0 +1,136 @@
+//! Finds the faults that only this node can see: disks and claims that are nearly full, a wrong clock, and a login
+//! that is not renewed. They go into `status.warnings` of the Node, and from there into the cluster's problems.
+//!
+//! Each change costs a write in the store. So a warning begins at one threshold, and ends at another one.
+
+mod clock;
+mod space;
+
+use std::path::{Path, PathBuf};
+use std::sync::{Arc, Mutex};
+use std::time::{Duration, SystemTime};
+
+use minipod_component_base::lock;
+use minipod_identity::Certificate;
+use minipod_identity::kubeconfig::Kubeconfig;
+use minipod_proto::v1::{NodeWarnings, Time};
+use prost::Message;
+
+use self::clock::ClockComparison;
+use self::space::{FreeSpaceLimits, WatchedFileSystem};
+use crate::node::pressure::thresholds::Threshold;
+use crate::pod::host::PodHost;
+use crate::stats::disks::Disks;
+
+/// The pause before each measurement. The first pause gives adopted pods the time to find their volumes.
+const MEASURE_EVERY: Duration = Duration::from_secs(30);
+
+/// Keeps the node's warnings.
+#[derive(Debug)]
+pub struct WarningFinder {
+    host: Arc<PodHost>,
+    /// The kubeconfig file with the node's certificate.
+    login: PathBuf,
+    evictions: Vec<Threshold>,
+    disks: Disks,
+    clock: Mutex<ClockComparison>,
+    reported: Mutex<NodeWarnings>,
+}
+
+impl WarningFinder {
+    /// Goes on with the warnings of the previous agent, so that a restart ends no problem.
+    #[must_use]
+    pub fn load(host: Arc<PodHost>, login: PathBuf, evictions: Vec<Threshold>) -> Self {
+        let saved = std::fs::read(host.paths.warnings()).unwrap_or_default();
+        let saved = NodeWarnings::decode(&saved[..]).unwrap_or_default();
+        let finder = Self {
+            host,
+            login,
+            evictions,
+            disks: Disks::default(),
+            clock: Mutex::default(),
+            reported: Mutex::default(),
+        };
+        finder.change(|warnings| *warnings = saved);
+        finder
+    }
+
+    /// Compares the node's clock with the time in the answer to a heartbeat.
+    pub fn note_server_time(&self, server: &str, server_time_ms: i64) {
+        let now_ms = Time::from(minipod_clock::now()).unix_ms();
+        // An API server of an earlier release sends no time.
+        let ahead_seconds = if server_time_ms == 0 { 0 } else { now_ms.saturating_sub(server_time_ms) / 1_000 };
+        let time = Time::from_unix_ms(server_time_ms);
+        self.change(|warnings| lock(&self.clock).follow(&mut warnings.clock, server, time, ahead_seconds));
+    }
+
+    /// Looks at the disks, the claims and the login regularly. Never returns.
+    pub async fn keep(self: &Arc<Self>) {
+        loop {
+            tokio::time::sleep(MEASURE_EVERY).await;
+            let finder = Arc::clone(self);
+            // An error means that the runtime has ended.
+            let _ = tokio::task::spawn_blocking(move || finder.measure()).await;
+        }
+    }
+
+    fn measure(&self) {
+        let (watched, now) = (self.file_systems(), minipod_clock::now());
+        let login_end = login_certificate(&self.login).and_then(|certificate| overdue_end(&certificate, now));
+        self.change(|warnings| {
+            warnings.file_systems = space::full_file_systems(&watched, &warnings.file_systems, now.into());
+            warnings.login_end = login_end;
+        });
+    }
+
+    /// Each file system of the node once, and the claims that do not just share one of these.
+    fn file_systems(&self) -> Vec<WatchedFileSystem> {
+        let PodHost { paths, states, .. } = &*self.host;
+        let mut of_node = self.disks.of_directories([paths.data(), paths.claims().as_path()]);
+        let (mut watched, mut devices) = (Vec::new(), Vec::new());
+        let before_eviction = FreeSpaceLimits::BeforeEviction(self.evictions.clone());
+        for (path, limits) in [(paths.data().to_owned(), before_eviction), (paths.claims(), FreeSpaceLimits::OfVolume)]
+        {
+            if let Some(disk) = of_node.remove(&path).filter(|disk| !devices.contains(&disk.device)) {
+                devices.push(disk.device);
+                let (claim, path) = (String::new(), path.display().to_string());
+                watched.push(WatchedFileSystem { claim, path, found: disk.file_system, limits });
+            }
+        }
+        let claims = self.disks.of_claims(states, paths).into_iter();
+        for (claim, disk) in claims.filter(|(_, disk)| disk.is_writable && !devices.contains(&disk.device)) {
+            let (claim, path) = (format!("{}/{}", claim.namespace, claim.name), String::new());
+            watched.push(WatchedFileSystem { claim, path, found: disk.file_system, limits: FreeSpaceLimits::OfVolume });
+        }
+        watched
+    }
+
+    /// Changes the warnings. Saves and reports them if they differ.
+    fn change(&self, change: impl FnOnce(&mut NodeWarnings)) {
+        let mut reported = lock(&self.reported);
+        let before = reported.clone();
+        change(&mut reported);
+        if *reported == before {
+            return;
+        }
+        // The run directory is in memory, so this also works on a full disk.
+        if let Err(error) = std::fs::write(self.host.paths.warnings(), reported.encode_to_vec()) {
+            tracing::debug!(%error, "the node's warnings are not saved");
+        }
+        let warnings = Some(reported.clone()).filter(|warnings| *warnings != NodeWarnings::default());
+        self.host.node.note(|node| node.warnings = warnings);
+    }
+}
+
+/// The certificate in a kubeconfig file.
+#[must_use]
+pub fn login_certificate(path: &Path) -> Option<Certificate> {
+    let own = Kubeconfig::read(path).ok()?.login(None, path).ok()?.certificate?;
+    Certificate::from_pem(&own.certificate).ok()
+}
+
+/// The end of a certificate whose renewal has failed for a quarter of the time that there is for it.
+fn overdue_end(certificate: &Certificate, now: SystemTime) -> Option<Time> {
+    let for_renewal = certificate.not_after.duration_since(certificate.renew_at()).ok()?;
+    (now > certificate.renew_at() + for_renewal / 4).then(|| certificate.not_after.into())
+}
