@@ -210,7 +210,8 @@ mod tests {
     fn the_state_of_an_app_tells_sleep_from_a_fault() {
         let since = "1970-01-01T00:00:10Z";
         let sleep = |why| json!([{"type": "Sleeping", "reason": why, "message": "", "lastTransitionTime": since}]);
-        let pods = |ready: i64, new: i64| json!({"replicas": 2, "readyReplicas": ready, "availableReplicas": ready, "updatedReplicas": new});
+        let pods =
+            |up, new| json!({"replicas": 2, "readyReplicas": up, "availableReplicas": up, "updatedReplicas": new});
         let late = json!([{"type": "Progressing", "reason": "ProgressDeadlineExceeded"}]);
         for (kind, status, health, text) in [
             (Kind::Deployment, pods(2, 2), Health::Good, "2 of 2 ready"),
