@@ -32,18 +32,28 @@ pub fn encode(row: &Row) -> EncodedRow {
 }
 
 /// The fields of the first certificate of a chain.
-pub(crate) struct LeafCertificate {
+pub struct LeafCertificate {
     /// The DNS names, in lower case.
     pub hosts: Vec<String>,
+    /// The name of the CA.
     pub issuer: String,
+    /// Whether the certificate is its own CA.
     pub is_self_signed: bool,
-    /// The start and the end of the validity, in seconds since 1970.
+    /// The start of the validity, in seconds since 1970.
     pub not_before_s: i64,
+    /// Its end.
     pub not_after_s: i64,
 }
 
 impl LeafCertificate {
-    pub fn read(der: &[u8]) -> Option<LeafCertificate> {
+    /// Reads the first certificate of a chain in the format PEM.
+    #[must_use]
+    pub fn from_pem(chain: &[u8]) -> Option<LeafCertificate> {
+        let chain = chain.strip_prefix("\u{feff}".as_bytes()).unwrap_or(chain);
+        LeafCertificate::read(&CertificateDer::from_pem_slice(chain).ok()?)
+    }
+
+    fn read(der: &[u8]) -> Option<LeafCertificate> {
         let (_, parsed) = x509_parser::parse_x509_certificate(der).ok()?;
         let names = parsed.subject_alternative_name().ok().flatten();
         let hosts = names.iter().flat_map(|names| &names.value.general_names).filter_map(|name| match name {
@@ -60,7 +70,7 @@ impl LeafCertificate {
     }
 
     /// Whether a browser accepts the certificate for this host.
-    pub fn covers(&self, host: &str) -> bool {
+    pub(crate) fn covers(&self, host: &str) -> bool {
         let wildcard = text::wildcard_of(host);
         self.hosts.iter().any(|name| name == host || Some(name) == wildcard.as_ref())
     }

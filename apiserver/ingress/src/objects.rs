@@ -34,7 +34,8 @@ pub fn data_of(object: &Object) -> &BTreeMap<String, String> {
 }
 
 /// The key of the Secret with the cluster's certificate for a host.
-pub(crate) fn cluster_secret(host: &str) -> String {
+#[must_use]
+pub fn cluster_secret(host: &str) -> String {
     format!("{NAMESPACE}/{}", secret_name(host))
 }
 

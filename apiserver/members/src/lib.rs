@@ -139,9 +139,14 @@ impl Members {
 
     /// Whether the store is embedded in this process and has no other member. Then the cluster has no other API server.
     pub async fn is_only_member(&self) -> bool {
+        self.own_count().await == Some(1)
+    }
+
+    /// The number of members of an embedded store. `None` for an etcd, and if the member here does not answer.
+    pub async fn own_count(&self) -> Option<usize> {
         match &*self.0 {
-            Backend::Own(own) => own.store.members().await.is_ok_and(|members| members.len() == 1),
-            Backend::Etcd(_) => false,
+            Backend::Own(own) => own.store.members().await.ok().map(|members| members.len()),
+            Backend::Etcd(_) => None,
         }
     }
 

@@ -29,7 +29,7 @@ use minipod_proto::{
 };
 use prost::Message;
 
-use super::lost::Remover;
+use super::{data_facts::OwnFailures, lost::Remover};
 
 /// Another server's summary is deleted when it has not been renewed for this many write intervals.
 const SUMMARY_INTERVALS: u32 = 20;
@@ -47,6 +47,7 @@ pub(crate) struct ContactTask {
     pub sessions: Arc<Sessions>,
     pub members: Members,
     pub recorder: Recorder,
+    pub own_failures: Arc<OwnFailures>,
     /// How long a node may be silent.
     pub grace: Duration,
 }
@@ -99,7 +100,8 @@ impl ContactTask {
             return Ok(());
         }
         if !nodes.is_empty() || had_nodes || !is_alone {
-            writes.push(KeyWrite::Put(keys::replica(&ours.id), ours.summary(nodes).encode_to_vec()));
+            let summary = self.own_failures.add_to(ours.summary(nodes), registry.now());
+            writes.push(KeyWrite::Put(keys::replica(&ours.id), summary.encode_to_vec()));
         }
         let old = replicas
             .into_iter()

@@ -6,7 +6,7 @@ use std::{
     time::{Duration, SystemTime},
 };
 
-use super::retry::retry;
+use super::{data_facts::OwnFailures, retry::retry};
 use minipod_apiserver_members::cluster_keys::Keeper;
 use minipod_apiserver_nodes::moving_addresses::AddressLists;
 use minipod_apiserver_pki::{Pki, logins};
@@ -29,6 +29,7 @@ pub async fn run(
     own_hosts: impl Fn() -> Vec<String> + Send + Sync,
     mut moving: AddressLists,
     url: Option<String>,
+    failures: Arc<OwnFailures>,
 ) {
     let newest = moving.clone();
     let hosts = || {
@@ -42,13 +43,12 @@ pub async fn run(
     let get = || async { Ok::<_, ApiError>(Pki::new(keeper.agree().await?, certified_hosts.clone())?) };
     let pki = retry("the secure port and the tokens of pods wait for the cluster's CA", get).await;
     let renew_logins = |pki: &Pki| {
-        let Some(url) = &url else { return };
-        if let Err(error) = logins::renew(&pki.authority, &keeper.directory(), url, minipod_clock::now()) {
-            tracing::warn!(%error, "the kubeconfig files of the administrator and the scheduler are not written");
-        }
+        let error = logins::renew(&pki.authority, &keeper.directory(), url.as_ref()?, minipod_clock::now()).err()?;
+        tracing::warn!(%error, "the kubeconfig files of the administrator and the scheduler are not written");
+        Some(format!("the API server cannot renew admin.conf and scheduler.conf: {error}"))
     };
     let mut checked = issued;
-    renew_logins(&pki);
+    failures.note_renewal(renew_logins(&pki));
     keeper.slot.set(pki);
     let pki = keeper.slot.wait().await;
     loop {
@@ -59,15 +59,19 @@ pub async fn run(
             () = next_check(checked) => {}
         }
         checked = minipod_clock::now();
-        renew_logins(&pki);
+        let mut failure = renew_logins(&pki);
         let present_hosts = hosts();
         let now = minipod_clock::now();
         if present_hosts != certified_hosts || is_due(issued, now) {
             match pki.renew(present_hosts.clone()) {
                 Ok(()) => (certified_hosts, issued) = (present_hosts, now),
-                Err(error) => tracing::warn!(%error, "this server's certificate is not renewed"),
+                Err(error) => {
+                    tracing::warn!(%error, "this server's certificate is not renewed");
+                    failure = Some(format!("the API server cannot renew its certificate: {error}"));
+                }
             }
         }
+        failures.note_renewal(failure);
     }
 }
 

@@ -17,6 +17,8 @@ use minipod_proto::v1::Time;
 use minipod_store::{remote::Arriving, replica::run::with_causes};
 use tokio::task::spawn_blocking;
 
+use super::data_facts::OwnFailures;
+
 /// Longest pause after a failure.
 const RETRY: Duration = Duration::from_secs(60);
 /// A snapshot's file name is this prefix, the time in UTC, and [`SUFFIX`].
@@ -37,7 +39,7 @@ pub struct Schedule {
 }
 
 /// Saves snapshots for ever. The schedule continues from the newest file, so restarts neither delay nor add snapshots.
-pub async fn run(schedule: Schedule, keeper: Arc<Keeper>, recorder: Recorder) {
+pub async fn run(schedule: Schedule, keeper: Arc<Keeper>, recorder: Recorder, failures: Arc<OwnFailures>) {
     keeper.slot.wait().await;
     let newest =
         saved(&schedule.dir, &file_of_now(&schedule.dir)).pop().and_then(|file| file.metadata().ok()?.modified().ok());
@@ -47,12 +49,14 @@ pub async fn run(schedule: Schedule, keeper: Arc<Keeper>, recorder: Recorder) {
         pause = match save(&schedule, &keeper).await {
             Ok(file) => {
                 tracing::info!(file = %file.display(), "the server has saved a snapshot");
+                failures.note_snapshot(None);
                 schedule.every
             }
             Err(error) => {
                 let (server, dir, why) = (&keeper.identity.address, schedule.dir.display(), with_causes(&*error));
                 let message = format!("the API server at {server} cannot save a snapshot in {dir}: {why}");
                 tracing::warn!("{message}");
+                failures.note_snapshot(Some(message.clone()));
                 recorder.of_cluster(("Warning", "SnapshotFailed", message));
                 schedule.every.min(RETRY)
             }

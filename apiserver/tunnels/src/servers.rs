@@ -5,7 +5,7 @@ use std::{
     time::Duration,
 };
 
-use minipod_apiserver_cache::Cache;
+use minipod_apiserver_cache::{Cache, ReplicaSeen};
 use minipod_proto::v1::ServerFlags;
 
 use crate::sessions::Identity;
@@ -20,6 +20,15 @@ pub(super) fn running(own: &Identity, cache: &Cache) -> Vec<String> {
     let fresh = cache.replicas().into_values().filter(|seen| seen.at.elapsed() < SILENCE);
     let others: BTreeSet<String> = fresh.map(|seen| seen.secure).filter(is_other).collect();
     std::iter::once(own.secure.clone()).chain(others).filter(|address| !address.is_empty()).collect()
+}
+
+/// The last summary of each other API server that runs. A server that has restarted counts once.
+pub fn others_running(own: &Identity, cache: &Cache) -> Vec<ReplicaSeen> {
+    let mut fresh = Vec::from_iter(cache.replicas().into_values());
+    fresh.retain(|seen| seen.at.elapsed() < SILENCE && seen.relay != own.relay);
+    fresh.sort_by(|one, other| (&one.relay, other.revision).cmp(&(&other.relay, one.revision)));
+    fresh.dedup_by(|later, first| later.relay == first.relay);
+    fresh
 }
 
 /// The addresses of the secure ports of all known API servers, also of silent ones. This server's address comes first.

@@ -47,7 +47,18 @@ impl Identity {
     pub fn summary(&self, nodes: Vec<String>) -> ReplicaSummary {
         let Identity { address, relay, key, secure, second, flags, .. } = self.clone();
         let (knows_additions, knows_encryption) = (true, true);
-        ReplicaSummary { address, nodes, relay, key, secure, second, flags, knows_additions, knows_encryption }
+        ReplicaSummary {
+            address,
+            nodes,
+            relay,
+            key,
+            secure,
+            second,
+            flags,
+            knows_additions,
+            knows_encryption,
+            ..ReplicaSummary::default()
+        }
     }
 
     /// The identity of a starting server, with a random id and a random secret.

@@ -6,7 +6,6 @@ use minipod_routing::{
     gateway_api::Listener,
     table::{Row, Site},
 };
-use rustls::pki_types::{CertificateDer, pem::PemObject};
 
 use super::facts::{ExplanationFacts, Steps, Verdict, listed};
 use crate::{
@@ -74,9 +73,7 @@ fn default_leaf(facts: &ExplanationFacts) -> Option<LeafCertificate> {
 
 fn leaf_of(facts: &ExplanationFacts, name: &str) -> Option<LeafCertificate> {
     match facts.row(&format!("certificate/{name}"))? {
-        Row::Certificate(certificate) => {
-            LeafCertificate::read(&CertificateDer::from_pem_slice(certificate.chain.as_bytes()).ok()?)
-        }
+        Row::Certificate(certificate) => LeafCertificate::from_pem(certificate.chain.as_bytes()),
         _ => None,
     }
 }

@@ -1,0 +1,121 @@
+//! Reads the dates of the certificates that the cluster uses or needs.
+
+use std::{collections::HashMap, path::Path};
+
+use minipod_apiserver_cache::Cache;
+use minipod_apiserver_ingress::{key_pair::LeafCertificate, objects::cluster_secret, table::GatewayTable};
+use minipod_apiserver_pki::Pki;
+use minipod_apiserver_problems::data::{CertificateFacts, CertificateLife, CertificateRole, DatedFailure};
+use minipod_proto::{
+    Kind,
+    v1::{Object, Time, object},
+};
+use minipod_routing::certificate_names::{CHAIN_KEY, HOST_ANNOTATION, PROBLEM_ANNOTATION};
+
+/// The keys of the table's rows with certificates begin with this, and end with the key of the Secret.
+const ROW_PREFIX: &str = "certificate/";
+
+/// The cluster's CA, and this server's certificate in a fixed list of members.
+pub(super) fn of_server(pki: Option<&Pki>, member_file: Option<&Path>) -> Vec<CertificateFacts> {
+    let authority = pki.map(|pki| (CertificateRole::Authority, life(pki.authority.certificate().as_bytes())));
+    let member = member_file.map(|file| {
+        (CertificateRole::Member(file.display().to_string()), std::fs::read(file).ok().and_then(|pem| life(&pem)))
+    });
+    authority.into_iter().chain(member).map(|(role, life)| CertificateFacts { role, life, failure: None }).collect()
+}
+
+fn life(chain: &[u8]) -> Option<CertificateLife> {
+    let leaf = LeafCertificate::from_pem(chain)?;
+    Some(CertificateLife { start_s: leaf.not_before_s, end_s: leaf.not_after_s, is_self_signed: leaf.is_self_signed })
+}
+
+/// Reads each Secret once for each of its revisions.
+#[derive(Default)]
+pub(super) struct SecretReader {
+    /// By the Secret's key.
+    known: HashMap<String, ReadSecret>,
+}
+
+struct ReadSecret {
+    /// 0 for a Secret that does not exist.
+    revision: i64,
+    /// Whether the cluster has to make the certificate.
+    is_of_site: bool,
+    life: Option<CertificateLife>,
+    failure: Option<DatedFailure>,
+}
+
+impl SecretReader {
+    /// The certificates that the gateway's hosts need from the cluster, and those of users that it serves.
+    pub fn of_gateway(&mut self, table: &GatewayTable, cache: &Cache, now: Time) -> Vec<CertificateFacts> {
+        let mut before = std::mem::take(&mut self.known);
+        let of_sites = table.uncertified_hosts.iter().map(|(host, ingresses)| {
+            let (secret, ingresses) = (cluster_secret(host), ingresses.iter().cloned().collect());
+            (secret.clone(), CertificateRole::OfSite { secret, host: host.clone(), ingresses })
+        });
+        let served = table.rows.keys().filter_map(|key| key.strip_prefix(ROW_PREFIX));
+        let of_users = served.map(|secret| (secret.to_owned(), CertificateRole::OfUser(secret.to_owned())));
+        let mut all = Vec::new();
+        for (key, role) in of_sites.chain(of_users) {
+            if self.known.contains_key(&key) {
+                continue;
+            }
+            let entry = cache.get(Kind::Secret, &key);
+            let revision = entry.as_ref().map_or(0, |entry| entry.revision);
+            let is_of_site = matches!(role, CertificateRole::OfSite { .. });
+            let read = match before.remove(&key) {
+                Some(known) if (known.revision, known.is_of_site) == (revision, is_of_site) => known,
+                known => {
+                    let (life, reason) =
+                        read_secret(&key, entry.as_ref().map(|entry| entry.object.peek()).as_deref(), is_of_site);
+                    let failure = DatedFailure::after(known.and_then(|known| known.failure).as_ref(), reason, now);
+                    ReadSecret { revision, is_of_site, life, failure }
+                }
+            };
+            all.push(CertificateFacts { role, life: read.life, failure: read.failure.clone() });
+            self.known.insert(key, read);
+        }
+        all
+    }
+}
+
+/// The dates of a Secret's certificate, and why the cluster gets no better one for a site.
+fn read_secret(key: &str, stored: Option<&Object>, is_of_site: bool) -> (Option<CertificateLife>, Option<String>) {
+    let Some((meta, Some(object::Kind::Secret(secret)))) = stored.map(|stored| (stored.meta(), &stored.kind)) else {
+        return (None, is_of_site.then(|| format!("the API server has not written the Secret {key}")));
+    };
+    let life = secret.data.get(CHAIN_KEY).and_then(|chain| life(chain));
+    match is_of_site {
+        false => (life, None),
+        true if meta.annotations.contains_key(HOST_ANNOTATION) => {
+            (life, meta.annotations.get(PROBLEM_ANNOTATION).cloned())
+        }
+        true => (None, Some(format!("somebody else has made the Secret {key}"))),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use minipod_identity::authority::Authority;
+    use minipod_proto::{Resource, v1::Secret};
+
+    use super::*;
+
+    #[test]
+    fn only_the_clusters_own_secret_tells_why_a_site_lacks_its_certificate() {
+        let pem = Authority::create(minipod_clock::now()).expect("a CA").certificate().to_owned();
+        for (annotations, is_of_site, has_life, want) in [
+            (&[PROBLEM_ANNOTATION][..], false, true, None),
+            (&[HOST_ANNOTATION], true, true, None),
+            (&[HOST_ANNOTATION, PROBLEM_ANNOTATION], true, true, Some("text")),
+            (&[], true, false, Some("somebody else has made the Secret n/s")),
+        ] {
+            let mut secret = Secret::default();
+            secret.data.insert(CHAIN_KEY.to_owned(), pem.clone().into_bytes().into());
+            secret.meta_mut().annotations.extend(annotations.iter().map(|key| ((*key).to_owned(), "text".to_owned())));
+            let (life, reason) = read_secret("n/s", Some(&secret.into()), is_of_site);
+            assert_eq!((life.is_some_and(|life| life.start_s < life.end_s), reason.as_deref()), (has_life, want));
+        }
+        assert!(read_secret("n/s", None, true).1.is_some() && read_secret("n/s", None, false).1.is_none());
+    }
+}

@@ -1,0 +1,59 @@
+//! Decides from the answers of the store's members which of them are away.
+
+use minipod_apiserver_members::peers::OLDER;
+use minipod_apiserver_problems::data::{DatedFailure, StoreMemberFacts};
+use minipod_proto::v1::{StoreMember, Time};
+
+/// All members, or none if all of them work. `before` is the last result.
+pub(super) fn facts(report: &[StoreMember], before: &[StoreMemberFacts], now: Time) -> Vec<StoreMemberFacts> {
+    // A silent address of an etcd that no member has announced has no id. It stands for a member that was not asked.
+    let mut nameless = report.iter().filter(|member| member.id == 0);
+    let mut all = Vec::new();
+    for member in report.iter().filter(|member| member.id != 0) {
+        let is_asked = member.status.is_some() || !member.problem.is_empty();
+        let asked = if is_asked { member } else { nameless.next().unwrap_or(member) };
+        let name = if asked.name.is_empty() { format!("{:x}", member.id) } else { asked.name.clone() };
+        let reason = match &asked.status {
+            Some(status) => (status.leader_id == 0).then(|| "it knows no leader".to_owned()),
+            None => Some(asked.problem.clone()).filter(|problem| !problem.is_empty() && problem != OLDER),
+        };
+        let known = before.iter().find(|known| known.name == name).and_then(|known| known.absence.as_ref());
+        all.push(StoreMemberFacts {
+            absence: DatedFailure::after(known, reason, now),
+            name,
+            is_voter: !member.is_learner,
+        });
+    }
+    if all.iter().all(|member| member.absence.is_none()) { Vec::new() } else { all }
+}
+
+#[cfg(test)]
+mod tests {
+    use minipod_proto::v1::StoreMemberStatus;
+
+    use super::*;
+
+    fn member(id: u64, name: &str, leader_id: Option<u64>, problem: &str) -> StoreMember {
+        let status = leader_id.map(|leader_id| StoreMemberStatus { leader_id, ..StoreMemberStatus::default() });
+        StoreMember { id, name: name.into(), status, problem: problem.into(), ..StoreMember::default() }
+    }
+
+    #[test]
+    fn only_a_member_that_is_silent_or_cut_off_is_away() {
+        let (leader, not_asked) = (|| member(1, "a", Some(1), ""), || member(2, "b", None, ""));
+        for (report, want) in [
+            (vec![leader(), member(2, "b", Some(1), "")], ""),
+            (vec![leader(), not_asked(), member(3, "c", None, OLDER)], ""),
+            (vec![leader(), member(2, "b", None, "no answer")], "a; b: no answer since 5"),
+            (vec![leader(), member(2, "", Some(0), "")], "a; 2: it knows no leader since 5"),
+            (vec![leader(), not_asked(), member(0, "x:1", None, "no answer")], "a; x:1: no answer since 5"),
+        ] {
+            let first = facts(&report, &[], Time::from_unix(5, 0));
+            let words = facts(&report, &first, Time::from_unix(9, 0)).into_iter().map(|member| match member.absence {
+                Some(absence) => format!("{}: {} since {}", member.name, absence.reason, absence.since.seconds),
+                None => member.name,
+            });
+            assert_eq!(Vec::from_iter(words).join("; "), want);
+        }
+    }
+}

@@ -1,0 +1,101 @@
+//! The failures and the clocks of the API servers.
+
+use std::sync::Mutex;
+
+use minipod_apiserver_cache::{ReplicaSeen, ReplicaSummary, ServerFailure};
+use minipod_apiserver_problems::data::{ApiServerFacts, DatedFailure, OFF_SECONDS};
+use minipod_apiserver_tunnels::sessions::Identity;
+use minipod_component_base::lock;
+use minipod_proto::v1::Time;
+
+/// The work of this server that fails. Its summary tells the other servers.
+#[derive(Default)]
+pub struct OwnFailures {
+    snapshot: Mutex<Option<DatedFailure>>,
+    renewal: Mutex<Option<DatedFailure>>,
+}
+
+impl OwnFailures {
+    /// Takes the result of a scheduled snapshot. `reason` is `None` after a success.
+    pub fn note_snapshot(&self, reason: Option<String>) {
+        note(&self.snapshot, reason);
+    }
+
+    /// Takes the result of a check of the server's certificate and of the logins that it writes.
+    pub fn note_renewal(&self, reason: Option<String>) {
+        note(&self.renewal, reason);
+    }
+
+    /// Adds the failures and the present time to a summary.
+    pub fn add_to(&self, summary: ReplicaSummary, now: Time) -> ReplicaSummary {
+        let [snapshot_failure, renewal_failure] = [&self.snapshot, &self.renewal].map(|failure| {
+            lock(failure)
+                .clone()
+                .map(|failure| ServerFailure { since_s: failure.since.seconds, reason: failure.reason })
+        });
+        ReplicaSummary { written_ms: now.unix_ms(), snapshot_failure, renewal_failure, ..summary }
+    }
+}
+
+fn note(failure: &Mutex<Option<DatedFailure>>, reason: Option<String>) {
+    let mut failure = lock(failure);
+    *failure = DatedFailure::after(failure.as_ref(), reason, minipod_clock::now().into());
+}
+
+/// The facts of this server and of the `others`. `before` is the last result.
+pub(super) fn all(
+    own: &Identity,
+    failures: &OwnFailures,
+    others: &[ReplicaSeen],
+    before: &[ApiServerFacts],
+    now: Time,
+) -> Vec<ApiServerFacts> {
+    let [snapshot_failure, renewal_failure] =
+        [&failures.snapshot, &failures.renewal].map(|failure| lock(failure).clone());
+    let own =
+        ApiServerFacts { address: address(&own.secure, &own.relay), clock: None, snapshot_failure, renewal_failure };
+    std::iter::once(own).chain(others.iter().map(|seen| of_other(seen, before, now))).collect()
+}
+
+fn of_other(seen: &ReplicaSeen, before: &[ApiServerFacts], now: Time) -> ApiServerFacts {
+    let [snapshot_failure, renewal_failure] = [&seen.snapshot_failure, &seen.renewal_failure].map(|failure| {
+        failure
+            .clone()
+            .map(|failure| DatedFailure { since: Time::from_unix(failure.since_s, 0), reason: failure.reason })
+    });
+    let arrived_ms = now.unix_ms() - i64::try_from(seen.at.elapsed().as_millis()).unwrap_or(0);
+    // A server of an earlier release writes no time.
+    let ahead_seconds = if seen.written_ms == 0 { 0 } else { seen.written_ms.saturating_sub(arrived_ms) / 1_000 };
+    let address = address(&seen.secure, &seen.relay);
+    let known = before.iter().find(|server| server.address == address).and_then(|server| server.clock);
+    ApiServerFacts { address, clock: clock(known, ahead_seconds, now), snapshot_failure, renewal_failure }
+}
+
+/// The name of a server in problems. The address of its plain port may be the same on all machines.
+fn address(secure: &str, relay: &str) -> String {
+    if secure.is_empty() { relay.rsplit('/').next().unwrap_or_default() } else { secure }.to_owned()
+}
+
+/// The known difference stays while the measured one is close to it, so that the facts rest.
+fn clock(known: Option<(i64, Time)>, ahead_seconds: i64, now: Time) -> Option<(i64, Time)> {
+    match known {
+        Some((seconds, _)) if seconds.abs_diff(ahead_seconds) < OFF_SECONDS.unsigned_abs() / 2 => known,
+        _ if ahead_seconds.saturating_abs() < OFF_SECONDS => None,
+        _ => Some((ahead_seconds, known.map_or(now, |(_, since)| since))),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_difference_keeps_its_start_until_the_clocks_agree() {
+        let mut known = None;
+        let rows = [(59, None), (60, Some((60, 1))), (45, Some((60, 1))), (-900, Some((-900, 1))), (1, None)];
+        for (second, (ahead_seconds, want)) in (0..).zip(rows) {
+            known = clock(known, ahead_seconds, Time::from_unix(second, 0));
+            assert_eq!(known.map(|(seconds, since)| (seconds, since.seconds)), want, "{ahead_seconds}");
+        }
+    }
+}
