@@ -6,6 +6,7 @@ use std::process::{Command, Stdio};
 
 use minictl::check;
 use minictl::local::{LocalCluster, NodeOptions, Options, Store};
+use minipod_clock::SHIFTS_VARIABLE;
 use minipod_proto::Resource;
 use minipod_proto::v1::Pod;
 use minipod_tests::cluster::{Cluster, bin_dir, example, pod, text};
@@ -63,6 +64,43 @@ async fn a_busy_healthy_cluster_gives_no_alarm() {
     let output = cluster.minictl(&["check", "-o", "json"]);
     let json: serde_json::Value = serde_json::from_slice(&output.stdout).expect("JSON");
     assert!(output.status.success() && json["inspectedNodes"] == 2, "{json:#}");
+}
+
+/// Waits until the cluster's only problem has this part in its cause, or until it has none.
+async fn until_only_problem(cluster: &Cluster, part: Option<&str>) {
+    wait::until(&format!("the problem {part:?}"), || async {
+        let list = cluster.client().problems("").await.map_err(|error| error.to_string())?;
+        let has_part = list.problems.iter().all(|problem| part.is_some_and(|part| problem.cause.contains(part)));
+        if has_part && list.problems.len() == usize::from(part.is_some()) { Ok(()) } else { Err(format!("{list:?}")) }
+    })
+    .await;
+}
+
+#[tokio::test]
+async fn a_wrong_clock_and_a_stopped_server_are_warnings() {
+    let shifts = tempfile::tempdir().expect("a directory");
+    let shift_agent = |seconds: i64| {
+        std::fs::write(shifts.path().join("next"), format!("{seconds} minipod-nodeagent\n0")).expect("written");
+        std::fs::rename(shifts.path().join("next"), shifts.path().join("now")).expect("renamed");
+    };
+    let mut cluster = Cluster::start_with(Options {
+        apiservers: 3,
+        apiserver_flags: ["--problem-haste=60", "--node-grace=8s"].map(str::to_owned).into(),
+        environment: vec![(SHIFTS_VARIABLE.to_owned(), shifts.path().join("now").display().to_string())],
+        ..Options::new(bin_dir(), vec![NodeOptions::with_memory("a", "1Gi")])
+    })
+    .await;
+    shift_agent(3_600);
+    until_only_problem(&cluster, Some("the clock of node a is")).await;
+    let output = cluster.minictl(&["check"]);
+    assert!(text(&output.stdout).contains("\nwarning: clock: the clock of node a is"), "{}", text(&output.stdout));
+    shift_agent(0);
+    until_only_problem(&cluster, None).await;
+
+    cluster.local.daemon("apiserver-2").expect("it runs").kill();
+    until_only_problem(&cluster, Some("2 of 3 members are left")).await;
+    cluster.local.restart("apiserver-2").expect("started again");
+    until_only_problem(&cluster, None).await;
 }
 
 #[tokio::test]
@@ -153,8 +191,8 @@ async fn a_wrong_ledger_in_an_etcd_is_named() {
     put.stdin.take().expect("its input").write_all(&empty).expect("written");
     assert!(put.wait().expect("its end").success());
     let wanted = [
-        "R: node a: its ledger has cpu 0 in use, and its pods request 10m",
-        "R: node a: its ledger has pods 0 in use, and its pods request 1",
+        "R: node a: its record of resources has cpu 0 in use, and its pods request 10m",
+        "R: node a: its record of resources has pods 0 in use, and its pods request 1",
     ];
     assert_eq!(check::run(cluster.client()).await.expect("a report").broken(), wanted);
 }

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, HashMap};
 
 use minipod_proto::Kind;
-use minipod_proto::v1::{MembersInspection, Node, NodeInspection, Object, Pod, ServerFlags, StoredLedger};
+use minipod_proto::v1::{MembersInspection, Node, NodeInspection, Object, Pod, ProblemList, ServerFlags, StoredLedger};
 
 use super::params::{Lack, Need};
 
@@ -13,6 +13,8 @@ pub struct Facts {
     pub store: Stored,
     /// The objects of further kinds. They come from ordinary lists, so they can be newer than `store`.
     pub objects: BTreeMap<Kind, Result<Vec<Object>, Unanswered>>,
+    /// The API server's list of the cluster's problems.
+    pub problems: Option<Result<ProblemList, Unanswered>>,
     /// The bindings of admission policies that cannot get their parameters.
     pub missing_params: Vec<(Need, Lack)>,
     /// The pods and nodes that each known API server lists, by the server's address.

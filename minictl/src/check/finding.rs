@@ -26,13 +26,7 @@ pub const LISTED_KINDS: &[(Kind, &[Invariant])] = &[
     (Kind::BackupDestination, &[]),
     (Kind::BackupPlan, &[]),
     (Kind::ClusterBackupPlan, &[]),
-    (Kind::VolumeMove, &[]),
-    (Kind::VolumeRestore, &[]),
     (Kind::Deployment, &[]),
-    (Kind::StatefulSet, &[]),
-    (Kind::Sidecar, &[]),
-    (Kind::ClusterSidecar, &[]),
-    (Kind::ClusterImage, &[]),
 ];
 
 /// A statement that holds in every healthy cluster.
@@ -72,12 +66,12 @@ impl Invariant {
         match self {
             Self::Single => ('S', "no pod that may move runs twice"),
             Self::Durable => ('D', "the store's members and the API servers have the same data"),
-            Self::Converged => ('C', "the cluster has converged"),
+            Self::Converged => ('C', "all nodes are ready, and no work on a pod hangs"),
             Self::Orphans => ('O', "no process, cgroup, mount, directory or address outlives its pod"),
             Self::InitOrder => ('I', "init containers run in their order"),
             Self::Alive => ('A', "each running container has its process"),
             Self::Bounded => ('B', "memory, descriptors and disks are within their bounds"),
-            Self::Resources => ('R', "ledgers equal their pods, and nothing is given twice or overcommitted"),
+            Self::Resources => ('R', "the resources of nodes add up, and nothing is given twice or overcommitted"),
             Self::Network => ('N', "nodes and Services have addresses that work"),
             Self::Volumes => ('V', "no volume claim has lost its data"),
             Self::Settings => ('E', "all API servers work with equal settings"),

@@ -7,7 +7,7 @@ use futures_util::future::join_all;
 use minipod_api_types::dormant::TOKEN_SECRET;
 use minipod_client::{Client, ClientError, Query};
 use minipod_proto::node_loss::is_marked_silent;
-use minipod_proto::v1::{Node, NodeInspection, Object, Pod, StoredObject};
+use minipod_proto::v1::{Node, NodeInspection, Object, Pod, ProblemList, StoredObject};
 use minipod_proto::{Kind, Resource, features};
 
 use super::facts::{Facts, Listed, Stored, Unanswered};
@@ -63,14 +63,25 @@ pub async fn look(client: &Client, facts: &mut Facts, only: Option<&BTreeSet<Sou
     let nodes = store.nodes.values().filter(|node| is_wanted(Source::Node(node.name().to_owned())));
     let requests: Vec<_> = nodes.map(|node| named_kernel(client, node)).collect();
     let read_kernels = futures_util::stream::iter(requests).buffer_unordered(NODES_AT_ONCE).collect::<Vec<_>>();
-    let ((), (), (), answers) = tokio::join!(read_objects, read_lists, read_members, read_kernels);
+    let ((), (), (), answers, problems) =
+        tokio::join!(read_objects, read_lists, read_members, read_kernels, problems(client));
     kernels.extend(answers);
+    facts.problems = Some(problems);
     // Missing parameters give only warnings, so the checker asks again only if a list of policies has failed.
     if !had_policies {
         let needs = params::needs(facts);
         facts.missing_params = params::missing(client, needs).await;
     }
     Ok(())
+}
+
+async fn problems(client: &Client) -> Result<ProblemList, Unanswered> {
+    client.problems("").await.map_err(|error| match error {
+        ClientError::Unsupported { .. } => {
+            Unanswered { reason: "the API server is too old to list them; upgrade it".to_owned(), is_transient: false }
+        }
+        error => unanswered(error),
+    })
 }
 
 fn is_recent(kind: Kind) -> bool {

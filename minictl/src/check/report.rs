@@ -132,10 +132,8 @@ impl fmt::Display for Report {
         }
         let Report { revision, nodes, inspected_nodes, pods, .. } = self;
         writeln!(f, "revision {revision}, pods: {pods}, nodes: {nodes}, kernels read: {inspected_nodes}")?;
-        writeln!(
-            f,
-            "D and A show the present state. A write that all members have lost, or a past restart, is not seen."
-        )
+        writeln!(f, "Each letter names a rule that a healthy cluster keeps. `minictl check --help` explains them.")?;
+        writeln!(f, "The check sees only the present: no write that the whole store has lost, and no past restart.")
     }
 }
 

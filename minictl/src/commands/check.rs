@@ -8,14 +8,14 @@ use crate::error::CliError;
 
 #[derive(Debug, Args)]
 pub struct CheckArgs {
-    /// How to print the result [default: a line for each invariant].
+    /// How to print the result [default: a line for each rule].
     #[arg(short, long, value_enum)]
     output: Option<CheckFormat>,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
 enum CheckFormat {
-    /// JSON, with all violations.
+    /// JSON, with all findings and warnings.
     Json,
 }
 

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use minipod_cluster_images::{AVAILABLE, ClusterImage, ImageVersion, REDUNDANT, WANTED_COPIES, can_keep};
+use minipod_cluster_images::{AVAILABLE, ClusterImage, ImageVersion, can_keep};
 use minipod_proto::Resource;
 use minipod_proto::v1::{Node, Pod};
 
@@ -65,24 +65,6 @@ pub fn unavailable(image: &ClusterImage) -> Option<String> {
         "image {name} is not available: {reason}. To get it back, {start}load it again, or run minictl backup \
          restore latest --cluster{removal}"
     ))
-}
-
-/// The warning of `minictl check`. One copy is all that a cluster of one node can have.
-pub fn problem<'a>(image: &ClusterImage, nodes: impl Iterator<Item = &'a Node>) -> Option<String> {
-    unavailable(image).or_else(|| {
-        let able: Vec<&Node> = nodes.filter(|node| can_keep(node)).collect();
-        // The condition waits for a keeper that may only reboot.
-        let away = |version: &ImageVersion| {
-            let keepers = able.iter().filter(|node| version.nodes.iter().any(|keeper| keeper == node.name()));
-            let (ready, silent): (Vec<&Node>, Vec<&Node>) = keepers.copied().partition(|node| node.is_ready());
-            let first = silent.first().filter(|_| ready.len() < WANTED_COPIES)?;
-            Some(format!("node {} has one, and is not ready", first.name()))
-        };
-        let reason = image.lacks(REDUNDANT).map(|lack| lack.message.clone());
-        let reason = reason.or_else(|| image.status.versions.iter().find_map(away))?;
-        let has_choice = able.len() >= WANTED_COPIES;
-        has_choice.then(|| format!("image {} has too few copies: {reason}", image.spec.image))
-    })
 }
 
 /// The images that a pod's node has failed to get, each with its pull policy.
@@ -172,20 +154,6 @@ mod tests {
     fn a_copy_on_a_node_that_is_away_does_not_count() {
         let table = copies(&[image("a off", "")], &[], &["off".to_owned()]).render(false);
         assert!(Vec::from_iter(table.split_whitespace()).ends_with(&["1", "a,off(away)"]), "{table}");
-    }
-
-    #[test]
-    fn check_wants_two_copies_only_where_two_nodes_can_keep_them() {
-        for (lack, nodes, want) in [
-            ("", "a b", "nothing"),
-            (REDUNDANT, "a", "nothing"),
-            (REDUNDANT, "a old", "nothing"),
-            (REDUNDANT, "a off", "too few copies: REASON"),
-            (AVAILABLE, "a", "not available: REASON"),
-        ] {
-            assert_says(problem(&image("a", lack), Vec::from_iter(nodes.split(' ').map(node)).iter()), want);
-        }
-        assert_says(problem(&image("a off", ""), ["a", "off"].map(node).iter()), "node off has one, and is not ready");
     }
 
     #[test]

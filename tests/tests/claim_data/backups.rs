@@ -111,11 +111,11 @@ async fn damage_is_found_and_heals(shop: &Shop, backup: &str) {
     user.refused(&format!("backup restore {backup} --claim web --overwrite"), "damaged");
     user.until_says("backup list", &["damaged"]).await;
     user.refused("backup verify", &format!("backup {backup} is damaged: claim web"));
-    assert_has(&both(&user.run("check")), &[&format!("damaged: {backup}")]);
+    user.until_says("check", &[&format!("damaged: {backup}")]).await;
     user.ok("backup create again");
     user.ok("backup prune");
     user.ok("backup verify --cluster");
-    assert!(!both(&user.run("check")).contains("damaged"));
+    wait::until_true("the check to name no damage", || !both(&user.run("check")).contains("damaged")).await;
 }
 
 fn a_namespace_gets_only_its_share(shop: &Shop) {

@@ -51,8 +51,12 @@ async fn bad_releases_go_back_and_old_pods_keep_their_sources() {
     }
     tokio::join!(old_pods_keep_the_old_content(&cluster, &apps[0]), old_pods_keep_the_old_image(&cluster, &loaded));
 
-    let report = minictl::check::run(cluster.client()).await.expect("a report").to_string();
-    assert!(report.contains("deployment default/no-probe has other pods than its spec says"), "{report}");
+    wait::until("the check to name the release that went back", || async {
+        let warnings = minictl::check::run(cluster.client()).await.expect("a report").warnings().join("\n");
+        let line = "deployment default/no-probe: the release has failed, and has gone back";
+        if warnings.contains(line) { Ok(()) } else { Err(warnings) }
+    })
+    .await;
     reader.join().expect("the commands of the page work");
     cluster.local.stop().expect("taken down");
 }

@@ -24,9 +24,9 @@ pub(super) fn judge(store: &Stored, out: &mut Vec<Finding>) {
     }
     for (name, pods) in pods_of {
         let problems = match store.ledgers.get(name) {
-            None => vec!["it has no ledger".to_owned()],
+            None => vec!["it has no record of resources".to_owned()],
             Some(ledger) if !ledger.problem.is_empty() => {
-                vec![format!("its ledger cannot be decoded: {}", ledger.problem)]
+                vec![format!("its record of resources cannot be decoded: {}", ledger.problem)]
             }
             Some(ledger) => [amounts(ledger, store.nodes.get(name), &pods), ports(ledger, &pods)].concat(),
         };
@@ -49,13 +49,15 @@ fn amounts(ledger: &StoredLedger, node: Option<&Node>, pods: &[&Pod]) -> Vec<Str
         }
     }
     let mut problems: Vec<String> = differences(&ledger.used, &sum)
-        .map(|(resource, used, sum)| format!("its ledger has {resource} {used} in use, and its pods request {sum}"))
+        .map(|(resource, used, sum)| {
+            format!("its record of resources has {resource} {used} in use, and its pods request {sum}")
+        })
         .collect();
     // The ledger of a deleted node stays until the node's last pod is gone.
     let Some(allocatable) = node.and_then(|node| node_allocatable(node).ok()) else { return problems };
     let stated: Amounts = allocatable.iter().map(|(resource, amount)| (resource.to_owned(), amount)).collect();
     problems.extend(differences(&ledger.allocatable, &stated).map(|(resource, noted, stated)| {
-        format!("its ledger has {resource} {noted} allocatable, and the node has {stated}")
+        format!("its record of resources has {resource} {noted} allocatable, and the node has {stated}")
     }));
     for (resource, amount) in sum.iter().filter(|(resource, amount)| **amount > allocatable.get(resource)) {
         let (amount, limit) = (amount_text(resource, *amount), amount_text(resource, allocatable.get(resource)));
@@ -85,12 +87,14 @@ fn ports(ledger: &StoredLedger, pods: &[&Pod]) -> Vec<String> {
         ledger.ports.iter().map(|port| (port.port, &*port.protocol, &*port.host_ip, &*port.pod_uid)).collect();
     let mut problems = Vec::new();
     for (number, protocol, _, uid) in noted.iter().filter(|port| !wanted.contains_key(port)) {
-        problems.push(format!("its ledger has host port {number}/{protocol} for the uid {uid}, which does not use it"));
+        problems.push(format!(
+            "its record of resources has host port {number}/{protocol} for the uid {uid}, which does not use it"
+        ));
     }
     let is_any = |ip: &str| ["", "0.0.0.0", "::"].contains(&ip);
     for (port @ (number, protocol, ip, uid), pod) in &wanted {
         if !noted.contains(port) {
-            problems.push(format!("its ledger lacks host port {number}/{protocol} of pod {}", pod.key()));
+            problems.push(format!("its record of resources lacks host port {number}/{protocol} of pod {}", pod.key()));
         }
         let same_port = wanted.range(*port..).take_while(|(other, _)| (other.0, other.1) == (*number, *protocol));
         for (_, other) in

@@ -9,13 +9,13 @@ mod kernel;
 mod ledgers;
 mod network;
 mod placement;
+mod problems;
 mod protection;
 mod services;
 mod settings;
 #[cfg(test)]
 mod tests;
 mod twice;
-mod workloads;
 
 use std::collections::HashMap;
 
@@ -44,6 +44,8 @@ type ByUid<'a> = HashMap<&'a str, &'a Pod>;
 pub fn judge(facts: &Facts) -> Judgement {
     let mut out = Judgement::default();
     let pods: ByUid<'_> = facts.store.pods.iter().map(|pod| (pod.uid(), pod)).collect();
+    // The text shows only the first warnings, so the faults come before the advice.
+    problems::judge(facts, &mut out);
     copies::judge(facts, &mut out);
     settings::judge(&facts.store, &mut out);
     network::judge(&facts.store, &mut out);
@@ -57,7 +59,6 @@ pub fn judge(facts: &Facts) -> Judgement {
     kernel::judge(facts, &pods, &mut out.findings);
     twice::judge(facts, &pods, &mut out.findings);
     placement::judge(facts, &mut out);
-    workloads::judge(facts, &mut out);
     out.warnings.extend(facts.missing_params.iter().map(|(need, lack)| need.warning(*lack)));
     let events = facts.objects_of(Kind::Event).iter().filter_map(|listed| match &listed.kind {
         Some(object::Kind::Event(event)) => Some(event),

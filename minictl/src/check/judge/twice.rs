@@ -59,7 +59,11 @@ fn helpers(facts: &Facts, pods: &ByUid<'_>, out: &mut Vec<Finding>) {
         let runs = |helper: &PodHelper| live_runs(remains).any(|run| run.container == helper.run_name);
         for new in pod.spec().current_helpers().filter(|helper| !helper.overlaps && runs(helper)) {
             if pod.spec().helper_from(&new.source, Role::Predecessor).is_some_and(runs) {
-                let text = format!("pod {} runs two versions of helper {} without Overlap", pod.key(), new.name());
+                let text = format!(
+                    "pod {} runs two versions of the Sidecar container {} without Overlap",
+                    pod.key(),
+                    new.name()
+                );
                 out.push(Finding::new(Resources, Lasting, text).on([node]));
             }
         }

@@ -38,7 +38,7 @@ const MAX_HEAD_START_MS: u64 = 5_000;
 
 #[test]
 fn mix_with_all_features() {
-    let setup = Setup { schedulers: 1, slowness: 8, ..Setup::USUAL };
+    let setup = Setup { schedulers: 1, slowness: 8, server_flags: &["--problem-haste=60"], ..Setup::USUAL };
     case::passes("mix_with_all_features", &setup, async |run: &mut Run| {
         if let Err(panic) = AssertUnwindSafe(Box::pin(all_rounds(run))).catch_unwind().await {
             eprintln!("{}", User::of(run).state().await);

@@ -126,6 +126,9 @@ fn the_faults_of_a_release_are_found() {
         (|f| f.overlap().kill(NEW).p().status_mut().helpers.truncate(1), &["C revision 2), which its node has not"]),
         (|f| f.leaving_since(60), &["C still has the helper h (sidecar/s, revision 1)"]),
         (|f| _ = f.overlap().cpu(700), &["R cpu 700m in use, and its pods request 800m"]),
-        (|f| f.overlap().cpu(700).version(1).overlaps = false, &["R two versions of helper h without Overlap"]),
+        (
+            |f| f.overlap().cpu(700).version(1).overlaps = false,
+            &["R two versions of the Sidecar container h without Overlap"],
+        ),
     ]);
 }

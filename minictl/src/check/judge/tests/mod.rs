@@ -427,7 +427,7 @@ fn exceeded_bounds_and_wrong_ledgers_are_found() {
         (|f| f.ledger().used.extend([("cpu".into(), 500)]), &["R cpu 500m in use, and its pods request 600m"]),
         (|f| f.ledger().used.extend([("x/gpu".into(), 1)]), &["R x/gpu 1 in use, and its pods request 0"]),
         (|f| f.ledger().allocatable.extend([("pods".into(), 11)]), &["R pods 11 allocatable, and the node has 10"]),
-        (|f| drop(f.store.ledgers.remove("a")), &["R node a: it has no ledger"]),
+        (|f| drop(f.store.ledgers.remove("a")), &["R node a: it has no record of resources"]),
         (|f| f.ledger().problem = "why".into(), &["R cannot be decoded: why"]),
         (|f| f.host_port(0, false), &["R lacks host port 80/TCP of pod ns/p"]),
         (

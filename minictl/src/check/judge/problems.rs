@@ -1,0 +1,65 @@
+//! Shows the API server's list of problems as warnings. It is the list of `minictl problems` and of the alarms.
+
+use crate::check::facts::Facts;
+use crate::check::finding::{Gap, Judgement, Source};
+use crate::view::problems::subject;
+
+pub(super) fn judge(facts: &Facts, out: &mut Judgement) {
+    match &facts.problems {
+        Some(Ok(list)) => {
+            let lines = list.problems.iter();
+            out.warnings.extend(lines.map(|one| format!("{}: {}. See: {}", subject(one), one.cause, one.command)));
+            if list.left_out > 0 {
+                out.warnings.push(format!(
+                    "the cluster has {} more problems. See: minictl problems -n NAMESPACE",
+                    list.left_out
+                ));
+            }
+            out.notes.extend(list.doubts.iter().map(|doubt| format!("warnings may be missing: {doubt}")));
+        }
+        Some(Err(why)) => {
+            let text = format!(
+                "failed backups, failed releases and the cluster's other problems are missing here: {}",
+                why.reason
+            );
+            out.warnings.push(text.clone());
+            out.gaps.push(Gap { invariants: &[], source: Source::Objects, text, is_transient: why.is_transient });
+        }
+        None => {}
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use minipod_proto::v1::{Problem, ProblemList};
+
+    use super::*;
+    use crate::check::facts::Unanswered;
+
+    fn judged(problems: Result<ProblemList, Unanswered>) -> Judgement {
+        let mut out = Judgement::default();
+        judge(&Facts { problems: Some(problems), ..Facts::default() }, &mut out);
+        assert!(out.findings.is_empty(), "a problem must not change the exit code");
+        out
+    }
+
+    #[test]
+    fn each_problem_is_a_warning_and_so_is_a_missing_list() {
+        let problem = Problem {
+            object_kind: "Deployment".into(),
+            namespace: "shop".into(),
+            name: "web".into(),
+            cause: "it cannot wake".into(),
+            command: "minictl why".into(),
+            ..Problem::default()
+        };
+        let list =
+            ProblemList { problems: vec![problem], left_out: 7, doubts: vec!["young".into()], ..Default::default() };
+        let out = judged(Ok(list));
+        assert_eq!(out.warnings[0], "deployment shop/web: it cannot wake. See: minictl why");
+        assert!(out.warnings[1].contains("7 more") && out.notes[0].ends_with(": young"), "{out:?}");
+        assert!(judged(Ok(ProblemList::default())).warnings.is_empty());
+        let out = judged(Err(Unanswered { reason: "too old".into(), is_transient: false }));
+        assert!(out.warnings[0].ends_with("are missing here: too old") && !out.gaps[0].is_transient, "{out:?}");
+    }
+}

@@ -1,0 +1,145 @@
+//! Advises on data that is less safe than it may seem. The API server finds the faults, such as a failed backup.
+
+use minipod_proto::data_kinds::{BackupDestination, BackupPlan, PLAN_KINDS};
+use minipod_proto::v1::{Object, PersistentVolumeClaim as Claim, Time};
+use minipod_proto::{Kind, Resource};
+
+use crate::check::facts::Facts;
+use crate::check::finding::Judgement;
+use crate::view::backups::resume_command;
+
+/// The clocks of healthy machines differ by less.
+const CLOCK_TOLERANCE_SECONDS: i64 = 600;
+
+pub(super) fn judge(facts: &Facts, out: &mut Judgement) {
+    let destinations =
+        Vec::from_iter(facts.objects_of(Kind::BackupDestination).iter().filter_map(BackupDestination::read));
+    let mut schedules = Vec::new();
+    for object in PLAN_KINDS.into_iter().flat_map(|kind| facts.objects_of(kind)) {
+        let Some(plan) = BackupPlan::read(object) else { continue };
+        let advice = of_plan(&plan, facts).map(|advice| format!("{} {}: {advice}", plan.kind(), object.key()));
+        out.warnings.extend(advice);
+        schedules.extend(Some(plan).filter(|plan| !plan.spec.schedule.is_empty()));
+    }
+    for claim in facts.objects_of(Kind::PersistentVolumeClaim).iter().filter_map(Object::as_claim) {
+        let size = claim.resize_problem().map(|why| format!("claim {} cannot get its size: {why}", claim.key()));
+        out.warnings
+            .extend([left_out(claim, &schedules), size, shared_machine(claim, &destinations)].into_iter().flatten());
+    }
+}
+
+fn of_plan(plan: &BackupPlan, facts: &Facts) -> Option<String> {
+    if plan.spec.suspend && !plan.spec.schedule.is_empty() {
+        // The API server lists a plan that stays suspended.
+        let command = resume_command(&plan.metadata);
+        let mut listed = facts.problems.iter().flatten().flat_map(|list| &list.problems);
+        let is_listed = listed.any(|problem| problem.command == command);
+        return (!is_listed).then(|| format!("it is suspended, and makes no backups until: {command}"));
+    }
+    let latest = Time::from_unix_ms(facts.store.now_ms).plus_seconds(CLOCK_TOLERANCE_SECONDS);
+    let time = plan.status.last_backup_at.filter(|time| time.seconds > latest.seconds)?;
+    Some(format!("the last backup has the time {time}, in the future: check the clocks"))
+}
+
+fn left_out(claim: &Claim, schedules: &[BackupPlan]) -> Option<String> {
+    let is_foreign = !claim.is_directory() && !claim.volume_name().is_empty();
+    let plan = schedules.iter().find(|plan| is_foreign && plan.covers(claim.meta()))?;
+    Some(format!(
+        "{} {} leaves out claim {}, which is no directory of a node. Protect its volume with other tools, and add the \
+         claim to the plan's spec.exclude",
+        plan.kind(),
+        plan.metadata.name,
+        claim.key()
+    ))
+}
+
+fn shared_machine(claim: &Claim, destinations: &[BackupDestination]) -> Option<String> {
+    let name = claim.data().backup?.destination;
+    let directory = destinations.iter().find(|place| place.metadata.name == name)?.spec.directory.as_ref()?;
+    (claim.node() == Some(&directory.node)).then(|| {
+        format!(
+            "claim {} and its backups in destination {name} are on the same node {}. Unless {} is a mount of another \
+             machine, the loss of that node takes both",
+            claim.key(),
+            directory.node,
+            directory.path
+        )
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use minipod_proto::claim_data::LastBackup;
+    use minipod_proto::manifest;
+    use minipod_proto::v1::{Problem, ProblemList};
+
+    use super::*;
+
+    fn object(kind: Kind, fields: &str) -> Object {
+        let namespace = if kind.namespaced() { "shop" } else { "''" };
+        let metadata = format!("metadata: {{name: a, namespace: {namespace}}}");
+        let text = format!("{{apiVersion: minipod.dev/v1, kind: {kind}, {metadata}, {fields}}}");
+        Object::from_json(kind, manifest::parse_value(&text).expect("YAML")).expect("an object")
+    }
+
+    fn claim() -> Claim {
+        let mut claim = Claim::default();
+        (claim.meta_mut().namespace, claim.meta_mut().name) = ("shop".into(), "data".into());
+        claim
+    }
+
+    /// An empty `want` stands for no warning. `listed` is the command of the API server's only problem.
+    #[track_caller]
+    fn assert_warns(objects: Vec<Object>, listed: &str, want: &str) {
+        let problems = vec![Problem { command: listed.to_owned(), ..Problem::default() }];
+        let mut facts =
+            Facts { problems: Some(Ok(ProblemList { problems, ..Default::default() })), ..Facts::default() };
+        for object in objects {
+            facts.objects.insert(object.kind_of().expect("a kind"), Ok(vec![object]));
+        }
+        let mut out = Judgement::default();
+        judge(&facts, &mut out);
+        let found = out.warnings.join("\n");
+        assert!(out.findings.is_empty());
+        assert!(found.contains(want) && found.is_empty() == want.is_empty(), "want {want:?}: {found}");
+    }
+
+    #[test]
+    fn a_suspended_plan_is_named_once_and_so_is_a_backup_from_the_future() {
+        let resume = "minictl backup resume a -n shop";
+        for (fields, listed, want) in [
+            ("spec: {schedule: x}", "", ""),
+            ("spec: {schedule: x, suspend: true}", "", resume),
+            ("spec: {schedule: x, suspend: true}", resume, ""),
+            ("status: {lastBackupAt: '1971-01-01T00:00:00Z'}", "", "in the future"),
+        ] {
+            assert_warns(vec![object(Kind::BackupPlan, fields)], listed, want);
+        }
+    }
+
+    #[test]
+    fn a_claim_that_its_schedule_cannot_save_is_named() {
+        let mut foreign = claim();
+        foreign.spec.get_or_insert_default().volume_name = "nas".into();
+        foreign.bar_from_directory();
+        for (exclude, want) in [
+            ("", "ClusterBackupPlan a leaves out claim shop/data"),
+            ("{path: /tmp}", "leaves out"),
+            ("{namespace: shop}", ""),
+        ] {
+            let plan = object(Kind::ClusterBackupPlan, &format!("spec: {{schedule: x, exclude: [{exclude}]}}"));
+            assert_warns(vec![plan, foreign.clone().into()], "", want);
+        }
+    }
+
+    #[test]
+    fn a_claim_on_the_node_of_its_backups_is_named() {
+        for (node, want) in [("a", ""), ("nas", "on the same node nas")] {
+            let mut claim = claim();
+            claim.bind(node);
+            claim.change_data(|data| data.backup = Some(LastBackup { destination: "a".into(), ..Default::default() }));
+            let destination = object(Kind::BackupDestination, "spec: {directory: {node: nas, path: /b}}");
+            assert_warns(vec![claim.into(), destination], "", want);
+        }
+    }
+}
