@@ -1,7 +1,7 @@
 //! Decides which problems a cluster has. A *problem* is a bad state that has lasted for some time, with its cause and
 //! the command that helps. `docs/reference/problems.md` lists the kinds, and `docs/design/problems.md` has the reasons.
 //!
-//! The crate performs no I/O. The API server tells a [`ProblemTracker`] about changed objects, and asks it for the list.
+//! The crate performs no I/O. The API server tells a [`ProblemTracker`] about changed objects, and asks for the list.
 //!
 //! | file | what it does |
 //! |---|---|

@@ -234,15 +234,10 @@ fn of_finding(finding: &Finding, case: &Case, warnings: &Warnings, look: &Look) 
 /// A crashing pod without a probe is ready for a moment after each start, so the count of ready pods is not enough.
 fn serves_nothing(subject: &ProblemObject, chosen: &Candidate, look: &Look) -> bool {
     let Some(counts) = subject.get(look.view).and_then(|stored| PodCounts::of(&stored)) else { return false };
-    let is_loop = |found: &&PodSymptom| matches!(found.symptom, Symptom::Fails(streak) if streak.is_loop(i64::MIN, look.patience));
-    match chosen {
-        Candidate::Pods(ProblemKind::PodCrashing | ProblemKind::PodOutOfMemory, due) => {
-            let looping = due
-                .chunk_by(|left, right| left.key == right.key)
-                .filter(|of_pod| of_pod.iter().any(|found| is_loop(&found)));
-            let looping = looping.count() as i64;
-            looping > 0 && (counts.is_down() || looping >= counts.present)
-        }
-        _ => counts.is_down(),
-    }
+    let Candidate::Pods(ProblemKind::PodCrashing | ProblemKind::PodOutOfMemory, due) = chosen else {
+        return counts.is_down();
+    };
+    let is_loop = |symptom| matches!(symptom, Symptom::Fails(streak) if streak.is_loop(i64::MIN, look.patience));
+    let looping: BTreeSet<&str> = due.iter().filter(|found| is_loop(found.symptom)).map(|found| found.key).collect();
+    !looping.is_empty() && (counts.is_down() || looping.len() as i64 >= counts.present)
 }

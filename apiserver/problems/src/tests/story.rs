@@ -1,5 +1,5 @@
-//! A cluster in memory and in virtual time, which a test changes with lines of text. Objects are in the namespace `shop`
-//! unless their name has another one.
+//! A cluster in memory and in virtual time, which a test changes with lines of text. Objects are in the namespace
+//! `shop` unless their name has another one.
 //!
 //! | line | effect |
 //! |---|---|
@@ -350,8 +350,8 @@ impl Story {
     }
 
     fn exit(&mut self, pod: &str, code: i32, reason: &str) {
-        let (started, finished) = (self.started_at(pod), self.now());
-        let end = json!({"exitCode": code, "reason": reason, "message": SECRET, "startedAt": started, "finishedAt": finished});
+        let mut end = json!({"exitCode": code, "reason": reason, "message": SECRET});
+        merge(&mut end, json!({"startedAt": self.started_at(pod), "finishedAt": self.now()}));
         self.set_container(pod, json!({"terminated": end}), false);
     }
 
