@@ -1,4 +1,4 @@
-# The ingress controller traefik, at the ports 80 and 443 of every node. docs/guides/ingress.md shows its use.
+# The ingress controller traefik, at the ports 80 and 443 of every node. See docs/guides/move-ingresses.md.
 apiVersion: v1
 kind: Namespace
 metadata: {name: traefik}

@@ -1,4 +1,4 @@
-//! Reads the annotations of ingress-nginx. docs/guides/ingress-nginx.md lists them.
+//! Reads the annotations of ingress-nginx. docs/reference/ingress-annotations.md lists them.
 //!
 //! | file | what it reads |
 //! |---|---|
