@@ -171,7 +171,7 @@ enum Command {
     /// Manage the store: status, members, snapshots, checks, restore.
     #[command(subcommand)]
     Store(store::StoreCommand),
-    /// Check that the API, the store and the nodes' kernels agree. It changes nothing.
+    /// Check that the API, the store and the nodes' kernels agree. It changes nothing
     ///
     /// It prints a line for each rule that a healthy cluster keeps. A rule holds, is broken, or is unchecked because a
     /// part did not answer. The exit code is 1 if a rule is broken. A letter names each rule:

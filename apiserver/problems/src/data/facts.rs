@@ -54,8 +54,8 @@ impl StoreFacts {
         let limit = if self.fullness.is_some() { ROOM_PERCENT } else { NEARLY_FULL_PERCENT };
         let warning = (used_percent >= limit).then(|| {
             format!(
-                "the store uses {used_percent} % of its quota, and the API servers refuse new objects from 95 %: delete \
-                 objects, or raise the quota"
+                "the store uses {used_percent} % of its quota, and the API servers refuse new objects from 95 %: \
+                 delete objects, or raise the quota"
             )
         });
         self.refuses_objects = refusal.is_some();

@@ -106,7 +106,8 @@ fn find_missing_claims(look: &mut Look, plan: &BackupPlan) {
         ),
         Some((namespace, name)) => (
             format!(
-                "claim {namespace}/{name} is newer than the restored store, and only a backup has it; restore it, or delete that backup"
+                "claim {namespace}/{name} is newer than the restored store, and only a backup has it; restore it, \
+                 or delete that backup"
             ),
             backup_command(&["restore", "latest", "--from", destination, "--claim", name], namespace),
         ),
