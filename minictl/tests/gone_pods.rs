@@ -41,10 +41,12 @@ async fn gone_pods_are_found_by_their_name_or_their_workload() {
     fake.gone_pods(GonePodList { pods, silent_nodes, ..GonePodList::default() });
     fake.put(running("b"));
     fake.log("default/b/main", "alive\n");
+    logs(&fake, "mistyped").await;
+    assert_eq!(fake.calls("find_gone_pods"), 0, "only --gone asks the nodes");
     for (words, stdout, stderr) in [
-        ("a", "app of new\n", "pod a is gone. It ended 4h ago"),
-        ("a --all-containers", "init of new\napp of new\n", "the gone pods of node node-b are missing"),
-        ("a --all-containers -p", "app of new\n", "container \"init\" of pod a has no previous run"),
+        ("a --gone", "app of new\n", "pod a is gone. It ended 4h ago"),
+        ("a --gone --all-containers", "init of new\napp of new\n", "the gone pods of node node-b are missing"),
+        ("a --gone --all-containers -p", "app of new\n", "container \"init\" of pod a has no previous run"),
         ("a --uid ol -p", "app of old\n", "exit code 3 before the last restart"),
         ("b", "alive\n", ""),
         ("b --gone -c init", "init of b\n", "pod b is gone"),
@@ -56,7 +58,7 @@ async fn gone_pods_are_found_by_their_name_or_their_workload() {
         assert_eq!(ok(&ran), stdout, "{words}");
         assert!(ran.stderr.contains(stderr) && !ran.stderr.contains('\u{1b}'), "{words}: {}", ran.stderr);
     }
-    ok(&logs(&fake, "a --tail=5 --timestamps --since=1m").await);
+    ok(&logs(&fake, "a --gone --tail=5 --timestamps --since=1m").await);
     let request = fake.log_requests().pop().expect("a request");
     assert_eq!((request.tail_lines, request.timestamps, request.since_seconds), (Some(5), true, Some(60)));
     for words in ["--gone", "cronjob/night --list"] {
@@ -65,7 +67,8 @@ async fn gone_pods_are_found_by_their_name_or_their_workload() {
         assert_eq!(uids, ["UID", "new", "b", "old"], "{words}");
     }
     for (words, code, stderr) in [
-        ("c", 1, "minictl logs --gone -n default"),
+        // A script that waits for the next pod of this name must not get the lines of the last one.
+        ("a", 1, "minictl logs a --gone -n default"),
         ("job/c", 1, "minictl logs job/c --gone -n default"),
         ("deploy/night --gone", 1, "no node keeps logs of gone pods for deploy/night"),
         ("a --pod-running-timeout=1s", 1, "default/a"),

@@ -90,3 +90,18 @@ async fn undo_takes_the_last_good_template_and_names_the_old_content() {
     assert!(refused.code == Some(1) && refused.stderr.contains("is in ConfigMap/m-old"), "{}", refused.stderr);
     assert_eq!(image()["spec"]["containers"][0]["image"], "good");
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn why_leads_to_the_kept_log_of_the_pod_that_has_made_a_release_fail() {
+    let fake = fake().await;
+    fake.log(&format!("default/a-3-x/{}", minipod_proto::releases::LAST_LINES), "panic\n");
+    let record = json!({"phase": "RolledBack", "failedPod": {"name": "a-3-x", "container": "c"}}).to_string();
+    let annotations = json!({
+        "minipod.dev/release": "Guarded", "minipod.dev/release-enforced": "true", "minipod.dev/release-record": record,
+    });
+    let spec = json!({"replicas": 1, "selector": {"matchLabels": {"app": "a"}}, "template": template("i")});
+    put(&fake, Kind::Deployment, json!({"metadata": {"name": "a", "annotations": annotations}, "spec": spec}));
+    let ran = minictl(&fake, &["why", "deploy/a"]).await;
+    let is_command = |line: &str| line.contains("minictl logs a-3-x -c c ") && line.ends_with(" --gone");
+    assert!(ran.stdout.contains("| panic") && ran.stdout.lines().any(is_command), "{}{}", ran.stdout, ran.stderr);
+}

@@ -20,7 +20,7 @@ use minipod_proto::resources::{Resources, container_requests, pod_requests};
 use minipod_proto::v1::{Container, Pod};
 
 use crate::clock::boot_ms;
-use crate::image::{Digest, gc};
+use crate::image::gc;
 use crate::manifest::{Uid, grace_ms};
 use crate::metrics::DISK_LIMIT_SIGNAL;
 use crate::node::machine::{FileSystem, memory, tasks};
@@ -99,7 +99,7 @@ impl Housekeeper {
         let (rules, kept_logs) = (&self.settings.eviction, &self.host.kept_logs);
         let mut values = signals(&self.settings.data_dir);
         // The logs of gone pods go first, and in the same round. So new ones cannot put off an eviction.
-        if eviction::is_disk_short(rules, &values) && kept_logs.give_up(u64::MAX, Timers::now()) {
+        if eviction::is_disk_short(rules, &values) && kept_logs.give_up(Timers::now()) {
             values = signals(&self.settings.data_dir);
         }
         kept_logs.pause(eviction::is_disk_short(rules, &values));
@@ -158,32 +158,20 @@ impl Housekeeper {
             tracing::debug!("not all pods are known yet: every image stays");
             return None;
         }
-        let images = self.host.images.clone();
-        match images.remove_unused(Remover::Collection, |all| self.choose_images(all, disk_is_short)) {
+        let disk = FileSystem::of(&self.settings.data_dir).unwrap_or_default();
+        let store = &self.host.images.store;
+        let plan = |images: &[gc::Candidate]| {
+            let times = (store.opened_wall_ms(), store.now_ms());
+            gc::plan(&self.settings.images, (disk.capacity_bytes, disk.available_bytes), images, times, disk_is_short)
+        };
+        let choose = |all: &[gc::Candidate]| self.named_images.choose(&self.host.images, all, disk_is_short, plan);
+        match self.host.images.remove_unused(Remover::Collection, choose) {
             Ok(removed) => Some(dropped_blobs || !removed.is_empty()),
             Err(error) => {
                 tracing::warn!(error = crate::report::chain(&error), "an unused image stays");
                 Some(false)
             }
         }
-    }
-
-    /// The images to remove. The logs of gone pods make room before an image does. They stay on a full disk without
-    /// unused images, until a threshold for evictions is crossed.
-    fn choose_images(&mut self, all: &[gc::Candidate], disk_is_short: bool) -> Vec<Digest> {
-        let (policy, images) = (&self.settings.images, &self.host.images);
-        let measure_disk = || FileSystem::of(&self.settings.data_dir).unwrap_or_default();
-        let mut choose = |disk: FileSystem| {
-            let sizes = (disk.capacity_bytes, disk.available_bytes);
-            let times = (images.store.opened_wall_ms(), images.store.now_ms());
-            let plan = |candidates: &[gc::Candidate]| gc::plan(policy, sizes, candidates, times, disk_is_short);
-            self.named_images.choose(images, all, disk_is_short, plan)
-        };
-        let disk = measure_disk();
-        let wanted_bytes = gc::bytes_to_free(policy, disk.capacity_bytes, disk.available_bytes, disk_is_short);
-        let chosen = choose(disk);
-        let has_made_room = !chosen.is_empty() && self.host.kept_logs.give_up(wanted_bytes, Timers::now());
-        if has_made_room { choose(measure_disk()) } else { chosen }
     }
 
     /// The pod's use of the node's resources. Disk use is slow to measure, so it is 0 unless `with_disk` is set.

@@ -1,4 +1,4 @@
-//! The logs of pods that are gone: the agent keeps them, also across a reboot, and gives them up first.
+//! The logs of pods that are gone: the agent keeps them, also across a reboot, until its disk runs short.
 
 use crate::support::*;
 use minipod_podshim::cleanup;
@@ -116,16 +116,29 @@ fn logs_outlive_their_pod_and_a_reboot_but_not_their_namespace_or_a_full_disk() 
             "its node keeps no logs of it (any more)"
         );
 
-        // With these thresholds, the disk always counts as too full for the unused images.
+        // `minictl check` sees only the directories that the agent does not list.
+        let lost = node.data_dir().join("kept-logs/uid-kept-lost");
+        std::fs::create_dir(&lost).expect("made");
+        let mut tunnel = node.api.open("", open_stream::Request::Inspect(Default::default())).await;
+        let Some(Frame::Inspection(inspection)) = tunnel.next().await else { panic!("no inspection") };
+        let dirs = inspection.pods.iter().map(|pod| pod.log_directory.as_str()).filter(|dir| !dir.is_empty());
+        assert_eq!(dirs.collect::<Vec<_>>(), [lost.to_string_lossy()]);
+
+        // With these thresholds, the disk always counts as too full for the unused images. The logs stay.
         node.end(Signal::SIGTERM);
         node.flags.retain(|flag| !flag.starts_with("--image-gc"));
         let full = ["--image-gc-high-threshold=1", "--image-gc-low-threshold=0", "--image-minimum-gc-age=0s"];
         node.flags.extend(full.into_iter().chain(["--housekeeping-interval-ms=100"]).map(str::to_owned));
         node.start(&[]);
-        let removes_images = || Some(node.agent_log()).filter(|log| log.contains("unused images are removed"));
-        let log = node.api.wait_for("the removal of images", removes_images, || node.agent_log()).await;
-        let given_up_at = log.find("given up the kept logs").expect("the logs were given up");
-        assert!(Some(given_up_at) < log.find("unused images are removed"), "{log}");
+        let removes_images = || node.agent_log().contains("unused images are removed").then_some(());
+        node.api.wait_for("the removal of images", removes_images, || node.agent_log()).await;
+        wait_kept(&node, 2).await;
+
+        // At a threshold for evictions, the logs go before its grace period ends.
+        node.end(Signal::SIGTERM);
+        let short = ["--eviction-soft=nodefs.available<100%", "--eviction-soft-grace-period=nodefs.available=1h"];
+        node.flags.extend(short.map(str::to_owned));
+        node.start(&[]);
         wait_kept(&node, 0).await;
     });
 }

@@ -8,7 +8,7 @@ use minipod_proto::v1::{Object, Pod, Secret};
 use minipod_proto::{Kind, Resource};
 
 use crate::connection::Connection;
-use crate::view::{release, sidecar::in_namespace};
+use crate::view::{release, sidecar::in_namespace, text};
 use crate::{objects, releases, targets};
 
 /// Adds lines to the explanation of a workload, before its last hint. `pods` are those that it selects.
@@ -19,6 +19,12 @@ pub async fn add_to(lines: &mut Vec<String>, connection: &Connection, deployment
     let mut more = releases::last_lines(connection, deployment).await;
     let sets = targets::owned(connection, deployment, Kind::ReplicaSet).await.unwrap_or_default();
     let verdict = ReleaseVerdict::of(deployment.meta()).unwrap_or_default();
+    let is_gone = |name: &str| verdict.phase.has_failed() && pods.iter().all(|pod| pod.name() != name);
+    if let Some(pod) = verdict.failed_pod.as_ref().filter(|pod| !more.is_empty() && is_gone(&pod.name)) {
+        let argument = text::line(&format!("{} -c {}", pod.name, pod.container)).into_owned();
+        let argument = in_namespace(&argument, &deployment.meta().namespace);
+        more.push(format!("its node keeps more lines for a day: minictl logs {argument} --gone"));
+    }
     let [newest, stable] = [&verdict.set, &verdict.stable].map(|name| sets.iter().find(|set| set.meta().name == *name));
     if let Some((stable, newest)) = stable.zip(newest).filter(|_| verdict.phase.has_failed()) {
         let changed = release::changed_sources(stable.meta(), newest.meta());

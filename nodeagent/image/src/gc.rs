@@ -69,9 +69,7 @@ pub fn prune(images: &[Candidate], all: bool) -> Vec<Digest> {
     images.iter().filter(|image| !image.in_use && (all || !image.named)).map(|image| image.id.clone()).collect()
 }
 
-/// The bytes that the agent has to free on a disk with `total` bytes, of which `free` are free.
-#[must_use]
-pub fn bytes_to_free(policy: &Policy, total: u64, free: u64, has_disk_pressure: bool) -> u64 {
+fn bytes_to_free(policy: &Policy, total: u64, free: u64, has_disk_pressure: bool) -> u64 {
     if has_disk_pressure {
         return u64::MAX;
     }

@@ -41,7 +41,10 @@ pub async fn run(connection: &Connection, options: &LogsArgs, output: &mut LogOu
         return Err(CliError::failed(nothing, gone_pods::limits(&list)));
     };
     if !options.all_pods {
-        note_others(&list);
+        if list.pods.len() > 1 {
+            let count = list.omitted.saturating_add(list.pods.len() as u64);
+            print_note!("{count} gone pods match; --list shows them, --uid chooses one, and --all-pods prints all");
+        }
         return print_pod(connection, options, best, output).await;
     }
     for pod in list.pods.iter().rev() {
@@ -50,49 +53,30 @@ pub async fn run(connection: &Connection, options: &LogsArgs, output: &mut LogOu
     Ok(())
 }
 
-/// Handles an error of `logs` without `--gone`. For a pod that does not exist, prints the logs of the last pod of that
-/// name. Else adds a hint at the gone pods, if they may be what the user wants.
-pub async fn after_error(
-    connection: &Connection,
-    options: &LogsArgs,
-    error: CliError,
-    output: &mut LogOutput,
-) -> Result<(), CliError> {
+/// Adds a hint at the gone pods to an error of `logs` without `--gone`, if they may be what the user wants.
+///
+/// The error stays. A script that waits for a pod's line must not get that of an earlier pod of the same name.
+pub async fn with_hint(connection: &Connection, options: &LogsArgs, error: CliError) -> CliError {
     let word = options.pod.as_deref();
-    let Some((word, request)) = word.zip(search(connection, word).ok()) else { return Err(error) };
-    let namespace = &connection.namespace;
+    let Some((word, request)) = word.zip(search(connection, word).ok()) else { return error };
     let is_of_workload = request.pod.is_empty();
-    let has_no_pod = is_of_workload && (is_missing(&error) || matches!(error, CliError::Failed { .. }));
-    // A finalizer can keep the object of a pod that its node has removed.
-    if has_no_pod || error.sentence().contains("the pod is not on its node") {
-        return Err(with_advice(error, &format!("read the kept logs: minictl logs {word} --gone -n {namespace}")));
+    let may_be_gone = is_missing(&error)
+        || (is_of_workload && matches!(error, CliError::Failed { .. }))
+        // A finalizer can keep the object of a pod that its node has removed.
+        || error.sentence().contains("the pod is not on its node");
+    if !may_be_gone {
+        return error;
     }
-    // A user who waits for a pod means the next one.
-    if is_of_workload || !is_missing(&error) || output.has_printed || options.pod_running_timeout.is_some() {
-        return Err(error);
-    }
-    let name = request.pod.clone();
-    let found = find(connection, request).await;
-    if let Ok(list) = &found
-        && let Some(pod) = list.pods.first()
-    {
-        note_others(list);
-        return print_pod(connection, options, pod, output).await;
-    }
-    let error = sleepers::explain_missing(connection, &name, error).await;
-    let advice = format!("list the gone pods whose logs are kept: minictl logs --gone -n {namespace}");
-    Err(if found.is_ok() { with_advice(error, &advice) } else { error })
+    let error = if is_of_workload { error } else { sleepers::explain_missing(connection, &request.pod, error).await };
+    let advice = format!("read the logs of a pod that is gone: minictl logs {word} --gone -n {}", connection.namespace);
+    let hint = error.hint().map_or_else(|| advice.clone(), |hint| format!("{hint}; or {advice}"));
+    CliError::failed(error.sentence(), hint)
 }
 
-/// Whether the error says that an object does not exist. The errors about single logs begin with no kind.
+/// Whether the error says that a pod or a workload is missing. The errors about single logs begin with no kind.
 fn is_missing(error: &CliError) -> bool {
     let CliError::Client(ClientError::NotFound { message, .. }) = error else { return false };
-    message.split(' ').next().and_then(Kind::from_name).is_some()
-}
-
-fn with_advice(error: CliError, advice: &str) -> CliError {
-    let hint = error.hint().map_or_else(|| advice.to_owned(), |hint| format!("{hint}; or {advice}"));
-    CliError::failed(error.sentence(), hint)
+    message.split(' ').next().and_then(Kind::from_name).is_some_and(|kind| kind != Kind::Namespace)
 }
 
 fn now() -> Time {
@@ -130,13 +114,6 @@ async fn find(connection: &Connection, request: FindGonePodsRequest) -> Result<G
         print_warning!("{warning}");
     }
     Ok(list)
-}
-
-fn note_others(list: &GonePodList) {
-    if list.pods.len() > 1 {
-        let count = list.omitted.saturating_add(list.pods.len() as u64);
-        print_note!("{count} gone pods match; --list shows them, --uid chooses one, and --all-pods prints all");
-    }
 }
 
 async fn print_pod(

@@ -31,11 +31,11 @@ pub async fn run(connection: &Connection, options: &LogsArgs) -> Result<(), CliE
         return ingress::run(connection, options, served).await;
     }
     let filter = (std::io::stdout().is_terminal() && !options.raw).then(LogFilter::default);
-    let mut output = LogOutput { filter, has_printed: false };
+    let mut output = LogOutput { filter };
     let printed = if options.wants_gone_pods() {
         gone::run(connection, options, &mut output).await
     } else if let Err(error) = of_containers(connection, options, &mut output).await {
-        gone::after_error(connection, options, error, &mut output).await
+        Err(gone::with_hint(connection, options, error).await)
     } else {
         Ok(())
     };
@@ -154,12 +154,10 @@ async fn follow(
 /// Standard output, with a filter for control characters if there is a terminal.
 struct LogOutput {
     filter: Option<LogFilter>,
-    has_printed: bool,
 }
 
 impl LogOutput {
     fn print(&mut self, bytes: &[u8]) -> Result<(), CliError> {
-        self.has_printed |= !bytes.is_empty();
         match &mut self.filter {
             Some(filter) => print_bytes(&filter.push(bytes)),
             None => print_bytes(bytes),

@@ -158,15 +158,18 @@ impl KeptLogs {
         lock(&self.state).is_paused = is_paused;
     }
 
+    /// Deletes the kept logs of a pod that starts on the node. A restored store can bring a gone pod back.
+    pub fn forget_logs(&self, uid: &str) {
+        if files::is_plain(uid) && self.dir.join(uid).exists() {
+            lock(&self.state).pods.retain(|kept| kept.head.uid != uid);
+            self.remove_files(uid);
+        }
+    }
+
     /// Saves the record of a pod that exists, beside its logs. `pod` is as for [`Self::keep`].
     pub fn note(&self, pod_logs: &Path, pod: GonePod) {
         if self.limits.seconds == 0 || !files::is_plain(&pod.uid) {
             return;
-        }
-        // A restored store can bring a pod back.
-        if self.dir.join(&pod.uid).exists() {
-            lock(&self.state).pods.retain(|kept| kept.head.uid != pod.uid);
-            self.remove_files(&pod.uid);
         }
         let _noting = lock(&self.noting);
         let noted = files::read_note(pod_logs);
@@ -251,15 +254,13 @@ impl KeptLogs {
         });
     }
 
-    /// Deletes logs until this much disk space is free, or until none are left. Returns whether any were deleted.
-    pub fn give_up(&self, bytes: u64, timers: Timers) -> bool {
+    /// Deletes all logs. Returns whether there were any.
+    pub fn give_up(&self, timers: Timers) -> bool {
         self.load(timers);
         let mut pods = 0;
         self.change(|state| {
-            let used_bytes: u64 = state.pods.iter().map(|pod| pod.disk_bytes).sum();
-            let losers = state.take_excess(used_bytes.saturating_sub(bytes), |pod| pod.disk_bytes);
-            pods = losers.len();
-            losers
+            pods = state.pods.len();
+            std::mem::take(&mut state.pods)
         });
         if pods > 0 {
             tracing::info!(pods, "the node has given up the kept logs of pods");

@@ -256,17 +256,15 @@ fn a_flood_stays_within_the_limits_and_spares_the_crash_of_the_night() {
 }
 
 #[test]
-fn a_full_disk_takes_the_healthy_logs_first_and_lower_limits_hold_after_a_restart() {
+fn lower_limits_hold_after_a_restart_and_a_full_disk_takes_all_logs() {
     let mut node = TestNode::new(LIMITS);
     for (uid, exit_code) in [("a", 1), ("b", 0), ("c", 0), ("d", 0)] {
         node.live_and_go(uid, "ns", exit_code);
     }
-    assert!(!node.kept.give_up(0, node.timers) && node.kept.give_up(1, node.timers));
-    assert_eq!(node.on_disk(), "a c d");
     node.restart(KeptLimits { pods: 2, ..LIMITS }, START_MS);
     node.wait_hours(0);
     assert_eq!(node.on_disk(), "a d");
-    assert!(node.kept.give_up(u64::MAX, node.timers) && !node.kept.give_up(u64::MAX, node.timers));
+    assert!(node.kept.give_up(node.timers) && !node.kept.give_up(node.timers));
     node.kept.pause(true);
     node.live_and_go("e", "ns", 1);
     assert_eq!(node.on_disk(), "");
@@ -321,6 +319,8 @@ async fn an_interrupted_agent_leaves_whole_logs_or_none() {
     assert_eq!(node.read("whole", "", false).await.expect("kept").lines().count(), 3);
 
     node.kept.note(&node.logs_of("whole"), pod("whole", 1));
+    assert_eq!(node.found("ns").len(), 2, "a late note deletes nothing");
+    node.kept.forget_logs("whole");
     assert_eq!((node.found("ns").len(), node.on_disk().as_str()), (1, "copied-again"), "the pod runs again");
     assert!(node.kept.leftovers(node.timers).is_empty());
     fs::create_dir(node.kept.dir.join("lost")).expect("mkdir");

@@ -20,6 +20,7 @@ use crate::image::{ImageError, ImageRecord};
 use crate::manifest::resources::Resources;
 use crate::pod::container::{ConfigError, process, spec};
 use crate::pod::failpoints::failpoint;
+use crate::pod::gone;
 use crate::pod::record::ProcessSettings;
 use crate::pod_facts::PodFacts;
 use crate::volumes::removal::remove_tree;
@@ -196,7 +197,10 @@ pub(super) async fn start_container(
     if attempt > 0 {
         forget_old_attempts(&job, name, attempt);
     }
-    Ok(StepOutput::Started { sandbox: job.sandbox, wall_ms: started.started_wall_ms, process, timing: started.timing })
+    let Job { host, uid, pod, record, sandbox, .. } = job;
+    // The start does not wait for the note.
+    tokio::task::spawn_blocking(move || gone::note(&host, &uid, &pod, &record));
+    Ok(StepOutput::Started { sandbox, wall_ms: started.started_wall_ms, process, timing: started.timing })
 }
 
 /// Removes the root file systems of earlier runs, and the logs of all runs except the newest two. This runs in the

@@ -15,6 +15,7 @@ pub(super) fn create_pod_dirs(job: &Job) -> Result<(), StepError> {
     // root file systems, they belong to runs before the boot. The API server may not know of these runs, so the next
     // run can get the number of an old one. The new run must not start with the files of that old run.
     remove_tree(&paths.roots())?;
+    job.host.kept_logs.forget_logs(&job.uid.0);
     // Somebody may have emptied /var/log. If the logs depend on this directory, the loop below reports a failure.
     let _ = std::fs::create_dir_all(job.host.kubelet_dirs.pod_logs());
     for dir in [&paths.run, &paths.data, &paths.etc(), &job.host.paths.logs_of(&job.pod, &job.uid)] {

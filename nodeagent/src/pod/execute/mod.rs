@@ -34,11 +34,11 @@ use crate::net::PodNetwork;
 use crate::paths::PodPaths;
 use crate::pod::failpoints::{after, before, failpoint, name};
 use crate::pod::host::PodHost;
+use crate::pod::mirrors;
 use crate::pod::plan::model::Step;
 use crate::pod::record::{ProcessSettings, Record};
 use crate::pod::shim::{Shim, ShimEvent};
 use crate::pod::state::PodState;
-use crate::pod::{gone, mirrors};
 use crate::volumes;
 use containers::{kill_container, make_run_dirs, resize, start_container};
 use directories::{create_pod_dirs, remove_all, remove_data_of_done_pod};
@@ -196,12 +196,7 @@ async fn perform_now(job: Job, step: &Step, devices: Option<Box<Edits>>) -> Resu
             let name = name.clone();
             // Creates the directories of the container's first run now, because this step usually runs while the
             // sandbox is being created. That makes the start faster. For later runs, `StartContainer` creates them.
-            let prepare_run = move || {
-                make_run_dirs(&job, &name, job.attempt)?;
-                gone::note(&job.host, &job.uid, &job.pod, &job.record);
-                Ok(())
-            };
-            blocking(prepare_run).await?;
+            blocking(move || Ok(make_run_dirs(&job, &name, job.attempt)?)).await?;
             Ok(prepared)
         }
         Step::StartContainer { name, attempt } => start_container(job, name, *attempt, devices).await,
