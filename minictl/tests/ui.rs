@@ -64,7 +64,11 @@ struct RunningPage {
 
 impl RunningPage {
     fn start(fake: &Fake, variables: &[(&str, &str)]) -> RunningPage {
-        let mut command = command(&fake.url(), &["ui"]);
+        RunningPage::start_with(fake, &["ui"], variables)
+    }
+
+    fn start_with(fake: &Fake, arguments: &[&str], variables: &[(&str, &str)]) -> RunningPage {
+        let mut command = command(&fake.url(), arguments);
         command.envs(variables.iter().copied()).stdin(Stdio::piped()).stderr(Stdio::inherit());
         let mut process = Running(command.spawn().expect("minictl starts"));
         let addresses = BufReader::new(process.0.stdout.take().expect("piped"));
@@ -232,12 +236,19 @@ async fn a_team_sees_its_namespace_and_learns_what_is_hidden() {
     let page = RunningPage::start(&fake, &[]);
     let token = page.token();
     // This fake answers like an API server without the list of problems.
-    let parts = ["Your namespaces", "web-1", "may not read the nodes", "could not read the problems"];
+    let parts = ["<h1>default <small>namespace", "web-1", "may not read the nodes", "could not read the problems"];
     let html = page.until_shown(&token, "/", &parts);
     assert!(!html.contains("foreign") && !html.contains("all-well"), "{html}");
     for view in ["/?namespace=other", "/pod?namespace=other&name=foreign", "/app?namespace=other&kind=job&name=a"] {
         page.until_shown(&token, view, &["Not allowed"]);
     }
+
+    // This login has no rights in its context's namespace. Its empty list says nothing about the cluster.
+    fake.put_problems(ProblemList { is_partial: true, ..ProblemList::default() });
+    let page = RunningPage::start_with(&fake, &["ui", "-n", "other", "--server", &fake.url()], &[]);
+    let flags = format!("Add --server {} to each command", fake.url());
+    let parts = ["may not see all problems", "may not read ingresses", "may not read cronjobs", &flags];
+    assert!(!page.until_shown(&page.token(), "/", &parts).contains("all-well"));
 }
 
 #[tokio::test]

@@ -75,7 +75,12 @@ pub(crate) fn framed(frame: &PageFrame, title: &str, trail: &[(PageRoute, &str)]
                 }
             }
         }
-        main id="main" tabindex="-1" data-title={ (title) " · minipod" } { (content) }
+        main id="main" tabindex="-1" data-title={ (title) " · minipod" } {
+            (content)
+            @if !frame.footnotes.is_empty() {
+                footer id="footnotes" { @for sentence in &frame.footnotes { p.note { (cut(sentence)) } } }
+            }
+        }
     };
     text::with_visible_controls(&view.into_string())
 }

@@ -301,7 +301,7 @@ async fn run(cli: Cli, called: Option<&OsString>) -> Result<(), CliError> {
         Command::Problems(options) => problems::run(&connect()?, options).await,
         Command::Alarms(command) => alarms::run(&connect()?, command).await,
         Command::Why(options) => why::run(&connect()?, options).await,
-        Command::Ui(options) => ui::run(&connect()?, options).await,
+        Command::Ui(options) => ui::run(&connect()?, args, options).await,
         Command::Timeline(options) => timeline::run(&connect()?, options).await,
         Command::Top(command) => top::run(&connect()?, command).await,
         Command::Fit(options) => fit::run(&connect()?, options).await,

@@ -8,7 +8,7 @@ use std::path::Path;
 use std::process::Stdio;
 
 use minictl::local::{NodeOptions, Options};
-use minipod_client::{Client, Query};
+use minipod_client::{Client, KUBECONFIG_VARIABLE, Query, SERVER_VARIABLE};
 use minipod_proto::v1::Pod;
 use minipod_proto::{Resource, manifest};
 use minipod_tests::cluster::{Cluster, bin_dir, example, text};
@@ -34,10 +34,10 @@ struct ServedPage {
 }
 
 impl ServedPage {
-    /// `login` has the flags of the connection.
-    async fn start(browser: &Browser, login: &[&str]) -> ServedPage {
+    /// The variable names the server or the login.
+    async fn start(browser: &Browser, (variable, value): (&str, &str)) -> ServedPage {
         let mut command = Command::new(bin_dir().join("minictl"));
-        command.arg("ui").args(login).stdin(Stdio::piped()).stdout(Stdio::piped()).kill_on_drop(true);
+        command.arg("ui").env(variable, value).stdin(Stdio::piped()).stdout(Stdio::piped()).kill_on_drop(true);
         let mut process = command.spawn().expect("minictl starts");
         let mut addresses = BufReader::new(process.stdout.take().expect("piped")).lines();
         let (address, key) = next_address(&mut addresses).await;
@@ -111,7 +111,7 @@ async fn save_all_looks(tab: &BrowserTab<'_>, name: &str) {
 async fn chromium_shows_a_cluster_from_empty_to_broken_and_lets_no_stranger_in() {
     let mut cluster = hasty_cluster(&[("node-a", "2Gi"), ("node-b", "2Gi")]).await;
     let browser = Browser::start().await;
-    let mut page = ServedPage::start(&browser, &["--server", cluster.local.server()]).await;
+    let mut page = ServedPage::start(&browser, (SERVER_VARIABLE, cluster.local.server())).await;
     let tab = browser.open(&page.url_with_key()).await;
     tab.until_text("main", &["Nothing runs here yet", "No problems", "node-b"]).await;
     assert_eq!(tab.run("location.hash + document.cookie").await, "");
@@ -287,11 +287,11 @@ async fn a_team_sees_only_its_namespace(cluster: &Cluster, browser: &Browser) {
     let admin = cluster.local.admin_kubeconfig();
     let kubeconfig = run(cluster, &format!("--kubeconfig {} create kubeconfig anna -n shop", admin.display()));
     std::fs::write(&login, kubeconfig).expect("written");
-    let flags = ["--kubeconfig", login.path().to_str().expect("text")];
+    let variable = (KUBECONFIG_VARIABLE, login.path().to_str().expect("text"));
 
-    let mut ending = ServedPage::start(browser, &flags).await;
+    let mut ending = ServedPage::start(browser, variable).await;
     let tab = browser.open(&ending.url_with_key()).await;
-    tab.until_text("main", &["Your namespaces", "4 of 4 ready", "may not read the nodes"]).await;
+    tab.until_text("main", &["shop namespace", "4 of 4 ready", "may not read the nodes"]).await;
     tab.until(IS_ALL_WELL).await;
     assert_eq!(tab.run("/hostile|notes|wiki/.test(document.body.innerHTML)").await, false);
     save_all_looks(&tab, "team").await;
@@ -300,7 +300,7 @@ async fn a_team_sees_only_its_namespace(cluster: &Cluster, browser: &Browser) {
     assert_eq!(tab.run(IS_ALL_WELL).await, false);
     save(&tab, "ended").await;
 
-    let page = ServedPage::start(browser, &flags).await;
+    let page = ServedPage::start(browser, variable).await;
     tab.go(&page.url(&format!("/app?namespace=default&kind=deployment&name=hostile#key={}", page.key))).await;
     tab.until_text("h1", &["Not allowed"]).await;
     tab.go(&page.url("/")).await;
@@ -326,7 +326,7 @@ async fn chromium_sums_up_5000_pods() {
         run(&cluster, &format!("create deployment app-{index} --image=app --replicas=200"));
     }
     let browser = Browser::start().await;
-    let page = ServedPage::start(&browser, &["--server", cluster.local.server()]).await;
+    let page = ServedPage::start(&browser, (SERVER_VARIABLE, cluster.local.server())).await;
     let tab = browser.open(&page.url_with_key()).await;
     tab.until_text("#head", &["5,000 pods"]).await;
     tab.run("document.querySelector('#more-nodes').open = true").await;

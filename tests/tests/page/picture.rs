@@ -1,5 +1,6 @@
 //! The picture in README.md. `cargo xtask picture` runs this test, and makes `docs/page.png` from its screenshot.
 
+use minipod_client::SERVER_VARIABLE;
 use minipod_tests::cluster::example;
 
 use super::browser::Browser;
@@ -20,7 +21,7 @@ async fn the_examples_with_one_problem_make_a_picture() {
     }
 
     let browser = Browser::start().await;
-    let page = ServedPage::start(&browser, &["--server", cluster.local.server()]).await;
+    let page = ServedPage::start(&browser, (SERVER_VARIABLE, cluster.local.server())).await;
     let tab = browser.open(&page.url_with_key()).await;
     tab.resize((1_280, 600)).await;
     tab.until_text("#apps", &["3 of 3 ready", "2 of 2 ready", "asleep"]).await;

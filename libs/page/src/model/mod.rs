@@ -107,6 +107,8 @@ pub struct PageFrame {
     pub user: String,
     /// Set while the view shows old data.
     pub outage: Option<DataOutage>,
+    /// Sentences below the view. They name the facts that it lacks, and the flags that its commands need.
+    pub footnotes: Vec<String>,
 }
 
 /// A time in which the cluster does not answer.

@@ -29,7 +29,8 @@ impl Samples {
     }
 
     pub fn frame(&self) -> PageFrame {
-        PageFrame { cluster: self.text("home"), user: self.text("admin"), outage: None }
+        let footnotes = Vec::from_iter((!self.0.is_empty()).then(|| self.text("Your login may not read ingresses.")));
+        PageFrame { cluster: self.text("home"), user: self.text("admin"), outage: None, footnotes }
     }
 
     pub fn tile(&self, app: &str, suffix: &str, node: &str, mib: u64, (health, status): (Health, &str)) -> PodTile {

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::rc::Rc;
 
 use minipod_api_types::{Ingress, IntOrString, Protocol, Service, ServiceType};
+use minipod_client::ClientError;
 use minipod_page::{AppAddress, Health, StateText};
 use minipod_proto::v1::{ExplainRouteRequest, Object};
 use minipod_routing::gateway_api::{ApiKind, GROUP};
@@ -150,7 +151,7 @@ struct HttpRouteBackend {
     namespace: Option<String>,
 }
 
-/// The HTTPRoutes of the connection's namespace.
+/// The HTTPRoutes of the connection's namespace. Most clusters lack the kind, and so have none.
 pub async fn http_routes(connection: Connection) -> Result<Vec<HostRoutes>, CliError> {
     let resource = HttpResource {
         api_version: format!("{GROUP}/v1"),
@@ -159,7 +160,10 @@ pub async fn http_routes(connection: Connection) -> Result<Vec<HostRoutes>, CliE
         is_namespaced: true,
         ..HttpResource::default()
     };
-    Ok(resource.objects(&connection, &[], &SelectArgs::default()).await?.iter().map(read_http_route).collect())
+    match resource.objects(&connection, &[], &SelectArgs::default()).await {
+        Err(CliError::Client(ClientError::NotFound { .. } | ClientError::Unsupported { .. })) => Ok(Vec::new()),
+        found => Ok(found?.iter().map(read_http_route).collect()),
+    }
 }
 
 fn read_http_route(object: &Object) -> HostRoutes {

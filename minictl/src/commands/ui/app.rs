@@ -92,8 +92,12 @@ async fn addresses(look: &ViewSources<'_>, connection: &Connection, app: &AppSum
         look.objects(&boards.ingresses, Kind::Ingress),
         boards.http_routes.ask(namespace.clone(), CallPace::RARE, addresses::http_routes(connection.clone())),
     );
-    // Most clusters lack the kind HTTPRoute, so a failure of that call is no news.
-    let http_routes = http_routes.value.unwrap_or_default();
+    let http_routes = look.part(http_routes);
+    // A team is also denied the HTTPRoutes of a cluster that lacks their kind, so a denial is no news.
+    if !matches!(http_routes, ViewPart::NotAllowed) {
+        look.note_gap("httproutes", &http_routes);
+    }
+    let http_routes = http_routes.shown().cloned().unwrap_or_default();
     let routes = items_of(&ingresses).iter().map(Rc::as_ref).chain(http_routes.iter());
     let index = AddressIndex::new(items_of(&services), routes, look.sources.site_ports);
     let mut all = index.outer(app);

@@ -22,7 +22,7 @@ use crate::view::age;
 /// With more nodes or pods, the page does not measure them. It sums them up anyway.
 const MAX_MEASURED: [(Kind, usize); 2] = [(Kind::Node, 100), (Kind::Pod, 500)];
 
-const PARTIAL: &str = "your login may not see all kinds of problems";
+const PARTIAL: &str = "your login may not see all problems";
 
 type ClaimsByName<'a> = BTreeMap<(&'a str, &'a str), &'a PersistentVolumeClaim>;
 
@@ -59,7 +59,7 @@ pub async fn view(look: &ViewSources<'_>, route: &PageRoute) -> Result<ClusterVi
             .doubts
             .iter()
             .cloned()
-            .chain((list.is_partial && has_all_pods).then(|| PARTIAL.to_owned()))
+            .chain((list.is_partial && only_namespaces.is_empty()).then(|| PARTIAL.to_owned()))
             .collect(),
         lacks_alarm_target: list.lacks_alarm_target,
     });

@@ -30,16 +30,18 @@ mod workloads;
 
 use std::io::{IsTerminal, stdin};
 use std::net::{Ipv4Addr, SocketAddr};
+use std::path::PathBuf;
 use std::rc::Rc;
 use std::time::Duration;
 
 use clap::Args;
+use minipod_client::KUBECONFIG_VARIABLE;
 use minipod_component_base::clock::boot_ms;
 use tokio::net::TcpListener;
 use tokio::sync::mpsc;
 use tokio::task::LocalSet;
 
-use crate::connection::Connection;
+use crate::connection::{Connection, ConnectionArgs};
 use crate::console::{print, print_stderr, print_warning};
 use crate::error::CliError;
 use guard::LocalUsers;
@@ -49,8 +51,8 @@ use sources::PageSources;
 
 /// How often minictl ends the watches that no tab needs any more.
 const SWEEP_INTERVAL: Duration = Duration::from_secs(5);
-/// How often a background job looks whether it has got the terminal.
-const TERMINAL_INTERVAL: Duration = Duration::from_secs(1);
+/// How often minictl looks whether its terminal has a line for it.
+const TERMINAL_INTERVAL: Duration = Duration::from_millis(200);
 
 #[derive(Debug, Args)]
 pub struct UiArgs {
@@ -60,8 +62,8 @@ pub struct UiArgs {
 }
 
 /// Prints the address of the page, and serves it until Ctrl-C.
-pub async fn run(connection: &Connection, options: &UiArgs) -> Result<(), CliError> {
-    let sources = PageSources::connect(connection).await?;
+pub async fn run(connection: &Connection, args: &ConnectionArgs, options: &UiArgs) -> Result<(), CliError> {
+    let sources = PageSources::connect(connection, flags_note(args)).await?;
     let (listener, address) = listen(options.port).await.map_err(|error| {
         let message = format!("listen at 127.0.0.1:{}: {error}", options.port);
         CliError::failed(message, "name another --port, or leave it out to get a free one")
@@ -91,6 +93,22 @@ pub async fn run(connection: &Connection, options: &UiArgs) -> Result<(), CliErr
     LocalSet::new().run_until(serving).await
 }
 
+/// Names the flags that have chosen the cluster. Without them, a copied command would act on another cluster.
+fn flags_note(args: &ConnectionArgs) -> Option<String> {
+    let from_variable = |name: &str, path: &&PathBuf| std::env::var_os(name).is_some_and(|value| value == **path);
+    let file = |path: &Option<PathBuf>, variable: &str| {
+        path.as_ref().filter(|path| !from_variable(variable, path)).map(|path| path.display().to_string())
+    };
+    let flags = [
+        ("--server", args.server.clone()),
+        ("--config", file(&args.config, "MINIPOD_CONFIG")),
+        ("--kubeconfig", file(&args.kubeconfig, KUBECONFIG_VARIABLE)),
+        ("--context", args.context.clone()),
+    ];
+    let flags = Vec::from_iter(flags.into_iter().filter_map(|(flag, value)| Some(format!("{flag} {}", value?))));
+    (!flags.is_empty()).then(|| format!("Add {} to each command that you copy from this page.", flags.join(" ")))
+}
+
 async fn listen(port: u16) -> std::io::Result<(TcpListener, SocketAddr)> {
     let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, port)).await?;
     let address = listener.local_addr()?;
@@ -103,8 +121,9 @@ fn read_enters() -> mpsc::Receiver<()> {
     let (sender, enters) = mpsc::channel(1);
     std::thread::spawn(move || {
         loop {
-            // The kernel stops a background job that reads its terminal.
-            while is_in_background() {
+            // The kernel stops a background job that reads its terminal. That also holds for a read that has begun
+            // before Ctrl-Z and `bg`, so the thread never waits within a read of a terminal.
+            while stdin().is_terminal() && (is_in_background() || rustix::io::ioctl_fionread(stdin()) == Ok(0)) {
                 std::thread::sleep(TERMINAL_INTERVAL);
             }
             if !matches!(stdin().read_line(&mut String::new()), Ok(1..)) || sender.blocking_send(()).is_err() {
@@ -116,5 +135,5 @@ fn read_enters() -> mpsc::Receiver<()> {
 }
 
 fn is_in_background() -> bool {
-    stdin().is_terminal() && rustix::termios::tcgetpgrp(stdin()).is_ok_and(|group| group != rustix::process::getpgrp())
+    rustix::termios::tcgetpgrp(stdin()).is_ok_and(|group| group != rustix::process::getpgrp())
 }

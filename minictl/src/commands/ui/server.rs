@@ -123,17 +123,21 @@ impl PageServer {
 
     async fn view(&self, route: Option<PageRoute>) -> String {
         let look = self.sources.look(route.as_ref()).await;
-        let frame = &look.frame;
+        let frame = || look.frame_with_gaps();
         let html = match &route {
             None => Err(PageNotice::WrongAddress),
-            Some(PageRoute::App(name)) => app::view(&look, name).await.map(|app| minipod_page::app_view(frame, &app)),
+            Some(PageRoute::App(name)) => {
+                app::view(&look, name).await.map(|app| minipod_page::app_view(&frame(), &app))
+            }
             Some(PageRoute::Pod { namespace, name, gone_uid, container, is_previous }) => {
                 let gathered = pod::view(&look, (namespace, name), gone_uid, container, *is_previous).await;
-                gathered.map(|pod| minipod_page::pod_view(frame, &pod))
+                gathered.map(|pod| minipod_page::pod_view(&frame(), &pod))
             }
-            Some(route) => cluster::view(&look, route).await.map(|all| minipod_page::cluster_view(frame, &all, route)),
+            Some(route) => {
+                cluster::view(&look, route).await.map(|all| minipod_page::cluster_view(&frame(), &all, route))
+            }
         };
-        html.unwrap_or_else(|notice| minipod_page::notice_view(frame, &notice))
+        html.unwrap_or_else(|notice| minipod_page::notice_view(&look.frame, &notice))
     }
 }
 

@@ -62,6 +62,8 @@ pub struct PageSources {
     pub boards: PageBoards,
     pub histories: Rc<UsageHistories>,
     first_user: String,
+    /// A footnote of every view.
+    flags_note: Option<String>,
     /// The time of the API server's last answer, on the clock of `boot_ms`.
     answered_ms: Rc<Cell<u64>>,
     /// The namespaces in which a login without rights for all has read something.
@@ -77,6 +79,10 @@ pub struct ViewSources<'a> {
     pub now: Time,
     /// The namespaces to read if the login may not read all.
     namespaces: Vec<String>,
+    /// Whether `namespaces` lacks some, because of their limit.
+    has_more_namespaces: bool,
+    /// Sentences about the facts that the view lacks, and for which it has no part of their own.
+    gaps: RefCell<BTreeSet<String>>,
 }
 
 impl ObjectSummary for PersistentVolumeClaim {
@@ -96,9 +102,10 @@ async fn user_name(client: &Client) -> Result<String, CliError> {
 
 impl PageSources {
     /// Fails if no API server accepts the login.
-    pub async fn connect(connection: &Connection) -> Result<PageSources, CliError> {
+    pub async fn connect(connection: &Connection, flags_note: Option<String>) -> Result<PageSources, CliError> {
         Ok(PageSources {
             first_user: user_name(&connection.client).await?,
+            flags_note,
             connection: connection.clone(),
             site_ports: SitePorts::of_cluster(&connection.client.servers()),
             boards: PageBoards::default(),
@@ -126,7 +133,9 @@ impl PageSources {
         let (frame, problems) =
             tokio::join!(self.frame(), self.boards.problems.ask(String::new(), CallPace::QUICK, problems));
         let problems = part_of(problems, frame.outage.is_some());
-        let namespaces = self.namespaces(route, problems.shown().map(Rc::as_ref));
+        let mut namespaces = self.namespaces(route, problems.shown().map(Rc::as_ref));
+        let has_more_namespaces = namespaces.len() > MAX_NAMESPACES;
+        namespaces.truncate(MAX_NAMESPACES);
         ViewSources {
             sources: self,
             boards: &self.boards,
@@ -134,6 +143,8 @@ impl PageSources {
             problems,
             now: minipod_clock::now().into(),
             namespaces,
+            has_more_namespaces,
+            gaps: RefCell::default(),
         }
     }
 
@@ -152,7 +163,8 @@ impl PageSources {
                 false => failure.reason,
             },
         });
-        PageFrame { cluster: self.connection.client.servers(), user: self.first_user.clone(), outage }
+        let footnotes = Vec::from_iter(self.flags_note.clone());
+        PageFrame { cluster: self.connection.client.servers(), user: self.first_user.clone(), outage, footnotes }
     }
 
     /// A team may not list namespaces. So the page tries that of the context, and those that it has met.
@@ -166,7 +178,7 @@ impl PageSources {
         let readable = self.readable.borrow();
         let troubled = problems.into_iter().flat_map(|list| &list.problems).map(|problem| &problem.namespace);
         for namespace in std::iter::once(&self.connection.namespace).chain(readable.iter()).chain(troubled) {
-            if namespaces.len() < MAX_NAMESPACES && !namespace.is_empty() && !namespaces.contains(namespace) {
+            if namespaces.len() <= MAX_NAMESPACES && !namespace.is_empty() && !namespaces.contains(namespace) {
                 namespaces.push(namespace.clone());
             }
         }
@@ -189,9 +201,33 @@ impl ViewSources<'_> {
         part_of(answer, self.frame.outage.is_some())
     }
 
+    /// Notes that the view lacks some facts. `subject` is such as `ingresses`.
+    pub fn note_gap<T>(&self, subject: &str, part: &ViewPart<T>) {
+        self.gaps.borrow_mut().extend(match part {
+            ViewPart::NotAllowed => Some(format!("Your login may not read {subject}.")),
+            // The warning of an outage has the reason already.
+            ViewPart::Failed(reason) if self.frame.outage.is_none() => {
+                Some(format!("minictl could not read {subject}: {reason}"))
+            }
+            _ => None,
+        });
+    }
+
+    /// The frame with the gaps that were noted so far.
+    pub fn frame_with_gaps(&self) -> PageFrame {
+        let mut frame = self.frame.clone();
+        frame.footnotes.splice(0..0, self.gaps.take());
+        frame
+    }
+
     /// The objects of a kind that the login may read.
     pub async fn objects<T: ObjectSummary>(&self, board: &WatchBoard<T>, kind: Kind) -> Watched<T> {
-        self.objects_and_namespaces(board, kind).await.0
+        let objects = self.objects_and_namespaces(board, kind).await.0;
+        // The views have their own words for missing nodes and pods.
+        if !matches!(kind, Kind::Node | Kind::Pod) {
+            self.note_gap(kind.plural(), &objects);
+        }
+        objects
     }
 
     /// As [`Self::objects`]. The second value has the namespaces that were read, unless the login may read all.
@@ -209,6 +245,10 @@ impl ViewSources<'_> {
         let is_limited = everywhere.is_denied() || (self.frame.outage.is_some() && everywhere.value.is_none());
         if !is_limited || !kind.namespaced() {
             return (values(everywhere), Vec::new());
+        }
+        if self.has_more_namespaces {
+            let gap = format!("This view has only {MAX_NAMESPACES} namespaces. Open /?namespace=NAME for another one.");
+            self.gaps.borrow_mut().insert(gap);
         }
         let each = join_all(self.namespaces.iter().map(|namespace| board.watch(client, kind, namespace))).await;
         let parts: Vec<Watched<T>> = each.into_iter().map(values).collect();
