@@ -1,6 +1,9 @@
 //! Breaks parts of a cluster on this machine, and waits for the cluster's reaction.
 
-use std::process::Command;
+use std::io::Read as _;
+use std::os::unix::process::CommandExt as _;
+use std::path::PathBuf;
+use std::process::{Child, Command, Stdio};
 
 use minipod_proto::v1::{Node, Pod};
 use minipod_proto::{Resource, node_loss};
@@ -66,5 +69,29 @@ impl Cluster {
         let new = self.until_phase(old.name(), "Running").await;
         assert_ne!(new.node_name(), old.node_name());
         new
+    }
+}
+
+/// A standby disk whose writes wait until this is dropped.
+pub struct StalledDisk(Child);
+
+impl StalledDisk {
+    /// A shell thaws the disk at the end of its input, so also if the test is killed.
+    pub fn at(top: PathBuf) -> StalledDisk {
+        // In any other directory than a mount point, fsfreeze would stop the machine's own file system.
+        let script = r#"trap '' HUP INT TERM PIPE
+            cd "$0" && mountpoint -q . && fsfreeze --freeze . && { echo; read -r _; fsfreeze --unfreeze .; }"#;
+        let mut shell = Command::new("sh");
+        shell.args(["-c", script]).arg(top).process_group(0).stdin(Stdio::piped()).stdout(Stdio::piped());
+        let mut stalled = StalledDisk(shell.spawn().expect("the shell starts"));
+        stalled.0.stdout.as_mut().expect("a pipe").read_exact(&mut [0]).expect("the disk is frozen");
+        stalled
+    }
+}
+
+impl Drop for StalledDisk {
+    fn drop(&mut self) {
+        // This closes the shell's input first.
+        let _ = self.0.wait();
     }
 }

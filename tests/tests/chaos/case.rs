@@ -38,6 +38,10 @@ pub fn attempt(name: &str, setup: &Setup, body: impl AsyncFnOnce(&mut Run)) -> R
     let mut cluster = None;
     let test = async {
         let run = cluster.insert(Run::start(setup, seed, Arc::clone(&journal)).await);
+        if !setup.has_load {
+            body(run).await;
+            return run.assert_daemons_run();
+        }
         // The check of watches needs two writes.
         run.until_writes().await;
         run.settle().await;

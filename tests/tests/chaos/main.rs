@@ -1,5 +1,6 @@
 //! The chaos tests. Each one starts a whole cluster of the real programs, puts it under load, breaks it, heals it, and
-//! checks the invariants. `docs/development/chaos.md` lists the faults and the invariants; `cargo xtask chaos` runs the tests.
+//! checks the invariants. `docs/development/chaos.md` lists the faults and the invariants; `cargo xtask chaos` runs the
+//! tests.
 //!
 //! | file | what it does |
 //! |---|---|
@@ -11,10 +12,12 @@
 //! | `mix.rs` | random strikes that overlap |
 //! | `workloads.rs` | the same strikes, during updates of workloads |
 //! | `features/` | the same strikes, with all features at once |
+//! | `alarms/` | the messages that a receiver of alarms gets about each fault |
 //! | `planted.rs` | deliberate bugs that these tests must find |
 //! | `load/` | clients that work all the time, and judge the answers that they get |
 //! | `invariants.rs` | the checks after each round, with `helpers.rs` |
 
+mod alarms;
 mod case;
 mod claims;
 mod faults;

@@ -41,6 +41,8 @@ pub struct Setup {
     pub slowness: u64,
     /// Whether the test is about the data of claims. The load then has no pods, and operations can stop at their steps.
     pub is_for_claims: bool,
+    /// Without the load, a test checks no invariants, and cannot call [`Run::settle`].
+    pub has_load: bool,
 }
 
 impl Setup {
@@ -53,6 +55,7 @@ impl Setup {
         variable: None,
         slowness: 1,
         is_for_claims: false,
+        has_load: true,
     };
 
     /// The variables of all daemons.
@@ -120,8 +123,11 @@ impl Run {
         let loaded = cluster.minictl(&["image", "load", &cluster::image("busybox").to_string_lossy()]);
         assert!(loaded.status.success(), "{}", text(&loaded.stderr));
         let mut rng = Rng::with_seed(seed);
-        let load =
-            Load::start(cluster.client(), Arc::clone(&journal), setup.slowness, !setup.is_for_claims, &mut rng).await;
+        let load = if setup.has_load {
+            Load::start(cluster.client(), Arc::clone(&journal), setup.slowness, !setup.is_for_claims, &mut rng).await
+        } else {
+            Arc::new(Load::idle(cluster.client(), Arc::clone(&journal)))
+        };
         let run = Run {
             rng,
             journal,
@@ -190,10 +196,7 @@ impl Run {
             self.cluster.until_gone(pod.name()).await;
         }
         if !missing.is_empty() {
-            let file = self.slot().data().join("residents.yaml");
-            std::fs::write(&file, missing.iter().map(Template::manifest).collect::<Vec<_>>().join("---\n"))
-                .expect("written");
-            self.minictl(&["apply", "-f", &file.to_string_lossy()]).await;
+            self.apply(&missing.iter().map(Template::manifest).collect::<Vec<_>>()).await;
         }
         !missing.is_empty()
     }
@@ -261,6 +264,13 @@ impl Run {
             if done.status.success() { Ok(text(&done.stdout)) } else { Err(text(&done.stderr)) }
         })
         .await
+    }
+
+    /// Applies the manifests with one command.
+    pub async fn apply(&self, manifests: &[String]) {
+        let file = self.slot().data().join("applied.yaml");
+        std::fs::write(&file, manifests.join("\n---\n")).expect("written");
+        self.minictl(&["apply", "-f", &file.to_string_lossy()]).await;
     }
 
     pub async fn pods(&self) -> Vec<Pod> {

@@ -4,7 +4,7 @@
 use std::collections::BTreeSet;
 use std::path::PathBuf;
 
-use minipod_proto::Resource;
+use minipod_proto::{Resource, encryption};
 use minipod_tests::kernel;
 
 use crate::network::{self, Helper, SlowLink, Way};
@@ -23,6 +23,8 @@ pub enum Strike {
     CutOneWay(String, Way),
     /// The API server reaches no other one. Nodes and clients still reach it.
     CutFromStore(String),
+    /// A firewall closes the port of the node's encrypted paths.
+    CloseWireGuard(String),
     /// 30 % of the machine's packets in one direction are lost.
     Lose(String, Way),
     /// The machine's packets are late and out of order.
@@ -75,6 +77,13 @@ impl Run {
                 let servers = addresses.collect::<Vec<_>>().join(",");
                 let between_servers = format!("ip saddr {{ {servers} }} ip daddr {{ {servers} }}");
                 self.drop_packets(name, &[Way::Sent, Way::Received], &between_servers);
+            }
+            Strike::CloseWireGuard(node) => {
+                self.drop_packets(
+                    node,
+                    &[Way::Sent, Way::Received],
+                    &format!("udp dport {}", encryption::DEFAULT_PORT),
+                );
             }
             Strike::Lose(name, way) => self.drop_packets(name, &[*way], "numgen random mod 100 < 30"),
             Strike::Delay(name) => self.damage.slow_links.push(SlowLink::insert(self.slot(), self.machine(name))),

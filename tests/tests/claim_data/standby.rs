@@ -1,14 +1,12 @@
 //! Claims of a class with a standby copy: their size, their reports, and the automatic failover.
 
-use std::io::Read;
-use std::os::unix::process::CommandExt;
-use std::path::{Path, PathBuf};
-use std::process::{Child, Command, Stdio};
+use std::path::Path;
 
 use minipod_proto::Resource;
 use minipod_proto::claim_data::Role;
 use minipod_proto::v1::PersistentVolumeClaim;
 use minipod_tests::databases::{Databases, Engine, Options, now_ms};
+use minipod_tests::faults::StalledDisk;
 use minipod_tests::rest::Rest;
 use minipod_tests::target::Target;
 use minipod_tests::wait;
@@ -21,30 +19,6 @@ use super::user::{User, assert_has};
 
 /// Writes 24 MiB, which is more than the claim's first size.
 const FILL: &str = "exec files -- dd if=/dev/urandom of=/data/large bs=1M count=24 conv=fsync";
-
-/// A standby disk whose writes wait until this is dropped.
-struct StalledDisk(Child);
-
-impl StalledDisk {
-    /// A shell thaws the disk at the end of its input, so also if the test is killed.
-    fn at(top: PathBuf) -> StalledDisk {
-        // In any other directory than a mount point, fsfreeze would stop the machine's own file system.
-        let script = r#"trap '' HUP INT TERM PIPE
-            cd "$0" && mountpoint -q . && fsfreeze --freeze . && { echo; read -r _; fsfreeze --unfreeze .; }"#;
-        let mut shell = Command::new("sh");
-        shell.args(["-c", script]).arg(top).process_group(0).stdin(Stdio::piped()).stdout(Stdio::piped());
-        let mut stalled = StalledDisk(shell.spawn().expect("the shell starts"));
-        stalled.0.stdout.as_mut().expect("a pipe").read_exact(&mut [0]).expect("the disk is frozen");
-        stalled
-    }
-}
-
-impl Drop for StalledDisk {
-    fn drop(&mut self) {
-        // This closes the shell's input first.
-        let _ = self.0.wait();
-    }
-}
 
 fn resize(size: &str) -> String {
     format!("patch pvc files -p '{{spec: {{resources: {{requests: {{storage: {size}}}}}}}}}'")

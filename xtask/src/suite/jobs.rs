@@ -24,9 +24,11 @@ const ALSO_ON_ETCD: &[&str] = &[
     "secrets::a_server_without_the_key",
 ];
 
-/// The chaos tests of every run, by the beginning of their names. They kill each daemon, cut a node off, and show that
-/// the checks can fail. The other chaos tests are the step `more-chaos`.
+/// The chaos tests of every run, by the beginning of their names. They kill each daemon, cut a node off, get alarms,
+/// and show that the checks can fail. The other chaos tests are the step `more-chaos`, unless [`LONG`] has them.
 const CHAOS_OF_EVERY_RUN: &[&str] = &[
+    "alarms::a_crash_loop",
+    "alarms::table::",
     "faults::f01",
     "faults::f02",
     "faults::f03",
@@ -58,6 +60,7 @@ const LONG: &[(&str, &str)] = &[
     ("tests", "gateway::browser::"),
     ("tests", "page::"),
     ("tests", "releases::long::"),
+    ("tests chaos", "alarms::long::"),
     ("tests install", "troubles::three_api_servers"),
 ];
 

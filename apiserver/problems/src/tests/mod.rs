@@ -1,5 +1,6 @@
 //! Plays the stories in `testdata`. `story.rs` describes their lines.
 
+pub(crate) mod alarms;
 mod story;
 
 use std::{
@@ -13,6 +14,12 @@ use minipod_proto::{Kind, selector::LabelSelector};
 use story::Story;
 
 use crate::{Problem, ProblemId, ProblemKind, ProblemObject, problem::minictl};
+
+const STORIES: [&str; 3] = [
+    include_str!("../../testdata/nodes.txt"),
+    include_str!("../../testdata/pods.txt"),
+    include_str!("../../testdata/workloads.txt"),
+];
 
 /// Plays each paragraph with a new cluster, and `last_line` after it. Returns the kinds that were listed.
 fn play(stories: &str, last_line: &str) -> BTreeSet<ProblemKind> {
@@ -32,12 +39,7 @@ fn play(stories: &str, last_line: &str) -> BTreeSet<ProblemKind> {
 
 #[test]
 fn each_kind_begins_in_time_with_its_cause_and_ends() {
-    let files = [
-        include_str!("../../testdata/nodes.txt"),
-        include_str!("../../testdata/pods.txt"),
-        include_str!("../../testdata/workloads.txt"),
-    ];
-    let listed = play(&files.join("\n"), "+0s");
+    let listed = play(&STORIES.join("\n"), "+0s");
     let own = ProblemKind::ALL.iter().take_while(|kind| **kind <= ProblemKind::JobFailed);
     assert_eq!(own.filter(|kind| !listed.contains(kind)).collect::<Vec<_>>(), [&ProblemKind::NodeLost; 0]);
 }
@@ -120,9 +122,45 @@ fn a_problem_keeps_its_start_and_a_new_leader_finds_nearly_the_same() {
 #[test]
 fn a_new_tracker_names_the_states_whose_age_it_cannot_tell() {
     let mut story = Story::new();
-    story.play("app deployment old 1; node a silent; +1m; leader; +1s; app deployment new 1");
+    story
+        .play("app statefulset old 1; app statefulset rolling 1; pod web - a; crashes web 12 2h Error; ready web; +9d");
+    story.play("crashes web 2 1s Error; pod rolling-0 statefulset/rolling a; app statefulset young 1");
+    story.play("leader; +1s; app deployment new 1");
     let unproven: Vec<String> = story.report.unproven.iter().map(ProblemId::to_string).collect();
-    assert_eq!(unproven, ["NoReadyPod/Deployment/shop/old"]);
+    assert_eq!(unproven, ["PodCrashing/Pod/shop/web", "NoReadyPod/StatefulSet/shop/old"]);
+}
+
+#[test]
+fn a_first_look_finds_and_dates_the_faults_of_the_last_week() {
+    let loops_fast = "put pod web {status: {containerStatuses: [{name: app, restartCount: 4000, state: {waiting: \
+        {reason: CrashLoopBackOff, message: back-off 10s restarting}}, lastState: {terminated: \
+        {exitCode: 3, reason: Error, startedAt: NOW, finishedAt: NOW}}}]}}";
+    let is_stuck = "put sidecar logs {status: {phase: Progressing, revision: 3, revisions: [{number: 3, \
+        createdAt: NOW}], problems: [{pod: shop/web, reason: NoRoom}]}}";
+    for (steps, kind, hours) in [
+        ("app deployment web 1; cond deployment web Available=False TooFew; +7d".to_owned(), "NoReadyPod", 168),
+        (format!("{is_stuck}; +2d"), "ReleaseStuck", 48),
+        ("pod web - a; +9d; crashes web 32 1s Error".to_owned(), "PodCrashing", 2),
+        ("pod web - a; crashes web 20 15m Error; ready web".to_owned(), "PodCrashing", 3),
+        (format!("pod web - a; +12h; {loops_fast}"), "PodCrashing", 11),
+    ] {
+        let mut story = Story::new();
+        story.play(&format!("{steps}; leader"));
+        let age_in_hours = |problem: &Problem| (story.timers.now_ms - problem.since.unix_ms()) / 3_600_000;
+        let found = story.report.problems.iter().map(|problem| (problem.id.kind.name(), age_in_hours(problem)));
+        assert_eq!((found.collect(), &story.report.unproven), (vec![(kind, hours)], &Vec::new()), "{steps}");
+    }
+}
+
+#[test]
+fn after_a_start_only_an_old_bad_state_is_held_back() {
+    let mut story = Story::new();
+    story.play("off 1h; app deployment web 1; pod web-1 deployment/web a; leader");
+    assert!(!story.report.is_settled && !story.report.holds_back && story.report.unproven.is_empty());
+    story.play("ready web-1; node b silent; off 1h");
+    assert!(story.report.holds_back && story.report.problems.is_empty());
+    story.play("node b ready");
+    assert!(!story.report.holds_back);
 }
 
 #[test]

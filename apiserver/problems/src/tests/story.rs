@@ -43,6 +43,8 @@ pub(super) struct Story {
     open: BTreeSet<ProblemId>,
     news: Vec<String>,
     pub seen_kinds: BTreeSet<ProblemKind>,
+    /// Each new result of a look, with its time.
+    pub lists: Vec<(i64, ProblemReport)>,
 }
 
 fn key_of(kind: Kind, name: &str) -> (Kind, String) {
@@ -89,6 +91,7 @@ impl Story {
             open: BTreeSet::new(),
             news: Vec::new(),
             seen_kinds: BTreeSet::new(),
+            lists: Vec::new(),
         };
         story.play("node a ready; node b ready; +1d");
         story
@@ -180,6 +183,9 @@ impl Story {
 
     pub fn look(&mut self) {
         self.report = self.tracker.look(&self.objects, &self.facts, self.timers);
+        if self.lists.last().is_none_or(|(_, last)| *last != self.report) {
+            self.lists.push((self.timers.now_ms, self.report.clone()));
+        }
         let ProblemReport { problems, undecided, is_settled, .. } = &self.report;
         for problem in problems {
             assert!(!format!("{problem:?}").contains(SECRET), "{problem:?}");

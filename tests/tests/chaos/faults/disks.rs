@@ -34,7 +34,7 @@ fn move_to_small_disk(dir: &Path) {
 }
 
 /// Fills the file system of a directory, and returns the file that takes the room.
-fn fill(run: &Run, dir: &Path) -> PathBuf {
+pub fn fill(run: &Run, dir: &Path) -> PathBuf {
     let path = dir.join("filler");
     let mut file = std::fs::File::create(&path).expect("created");
     let error = std::iter::repeat_with(|| file.write_all(&[0; 1 << 16])).find_map(Result::err).expect("an end");
@@ -43,9 +43,8 @@ fn fill(run: &Run, dir: &Path) -> PathBuf {
     path
 }
 
-/// At its quota the store takes no new objects and says why, and it still serves reads and deletions. A member whose
-/// disk is full ends and says why, while the others go on. Both recover when there is room.
-pub async fn store_is_full(run: &mut Run) {
+/// Creates ConfigMaps until the store refuses one. Returns their names, and the refusal.
+pub async fn fill_store(run: &mut Run) -> (Vec<String>, String) {
     let mut names = Vec::new();
     let refusal = loop {
         let map = ballast(run, &format!("ballast-{}", names.len()));
@@ -56,6 +55,13 @@ pub async fn store_is_full(run: &mut Run) {
         assert!(names.len() < 100, "B: the store has taken 40 MB with a quota of 16Mi");
     };
     run.journal.note(format_args!("the store is full: {refusal}"));
+    (names, refusal)
+}
+
+/// At its quota the store takes no new objects and says why, and it still serves reads and deletions. A member whose
+/// disk is full ends and says why, while the others go on. Both recover when there is room.
+pub async fn store_is_full(run: &mut Run) {
+    let (names, refusal) = fill_store(run).await;
     assert!(refusal.contains("--store-quota"), "the error must say what to do: {refusal}");
     for name in &names {
         run.client().get::<ConfigMap>("default", name).await.expect("D: a full store serves reads");
@@ -91,11 +97,10 @@ pub async fn store_is_full(run: &mut Run) {
     std::fs::remove_file(filler).expect("removed");
 }
 
-/// The node reports the pressure, removes unused images, and takes no new pods until there is room again.
-pub async fn node_is_full(run: &mut Run) {
-    let node = run.any_node();
-    let dir = run.slot().node_data_dir(run.machine(&node));
-    run.strike(&Strike::PowerOff(node.clone()));
+/// Switches a node off, and gives it a small disk that it watches closely. Returns the directory of that disk.
+pub fn give_small_disk(run: &mut Run, node: &str) -> PathBuf {
+    let dir = run.slot().node_data_dir(run.machine(node));
+    run.strike(&Strike::PowerOff(node.to_owned()));
     move_to_small_disk(&dir);
     for (flag, value) in [
         ("eviction-hard", "nodefs.available<10%"),
@@ -103,8 +108,15 @@ pub async fn node_is_full(run: &mut Run) {
         ("housekeeping-interval-ms", "500"),
         ("image-minimum-gc-age", "1s"),
     ] {
-        run.daemon(&node).launch().set_flag(flag, Some(value));
+        run.daemon(node).launch().set_flag(flag, Some(value));
     }
+    dir
+}
+
+/// The node reports the pressure, removes unused images, and takes no new pods until there is room again.
+pub async fn node_is_full(run: &mut Run) {
+    let node = run.any_node();
+    let dir = give_small_disk(run, &node);
     run.settle().await;
     let load_image =
         async |run: &Run, name| run.minictl(&["image", "load", &cluster::image(name).to_string_lossy()]).await;

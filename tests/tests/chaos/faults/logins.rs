@@ -36,6 +36,19 @@ fn restart_with_certificate(run: &mut Run, node: &str, issued: SystemTime) -> (P
     (path, login)
 }
 
+/// Restarts an agent with an expired certificate, whose key the cluster does not know.
+pub fn expire_login(run: &mut Run, node: &str) {
+    run.journal.note(format_args!("STRIKE the certificate of {node} has expired"));
+    restart_with_certificate(run, node, SystemTime::now() - LIFETIME * 10);
+}
+
+/// Restarts an agent with a new join token.
+pub async fn join_again(run: &mut Run, node: &str) {
+    let token = run.minictl(&["token", "create"]).await;
+    run.daemon(node).launch().set_flag("join", Some(token.trim()));
+    run.restart(node);
+}
+
 /// A running agent renews its certificate in time. An agent with an expired login and an unknown key says what to do,
 /// and a join token brings it back with its pods.
 pub async fn expired_certificate(run: &mut Run) {
@@ -48,13 +61,10 @@ pub async fn expired_certificate(run: &mut Run) {
     run.until_served(&node).await;
     run.settle().await;
 
-    run.journal.note(format_args!("STRIKE the certificate of {node} has expired"));
-    restart_with_certificate(run, &node, SystemTime::now() - LIFETIME * 10);
+    expire_login(run, &node);
     let words = ["has expired", "no record of its key", "minictl join TOKEN"];
     let says_why = |log: String| words.iter().all(|words| log.contains(words));
     wait::until_true("the agent to say why it has no session", || says_why(run.daemon(&node).tail())).await;
-    let token = run.minictl(&["token", "create"]).await;
-    run.daemon(&node).launch().set_flag("join", Some(token.trim()));
-    run.restart(&node);
+    join_again(run, &node).await;
     run.until_served(&node).await;
 }

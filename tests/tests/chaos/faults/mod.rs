@@ -3,11 +3,11 @@
 
 mod clock;
 pub mod daemons;
-mod disks;
+pub mod disks;
 mod gateway;
 mod images;
 mod input;
-mod logins;
+pub mod logins;
 pub mod network;
 mod paths;
 mod processes;

@@ -48,15 +48,9 @@ pub struct Load {
 }
 
 impl Load {
-    /// Starts the clients. They end with the runtime.
-    pub async fn start(
-        client: &Client,
-        journal: Arc<Journal>,
-        slowness: u64,
-        has_pods: bool,
-        rng: &mut Rng,
-    ) -> Arc<Load> {
-        let load = Arc::new(Load {
+    /// A load without clients.
+    pub fn idle(client: &Client, journal: Arc<Journal>) -> Load {
+        Load {
             journal,
             client: client.clone(),
             servers: client.each().collect(),
@@ -66,8 +60,19 @@ impl Load {
             promises: Mutex::default(),
             pods: Mutex::default(),
             silences: Mutex::default(),
-            slowness,
-        });
+            slowness: 1,
+        }
+    }
+
+    /// Starts the clients. They end with the runtime.
+    pub async fn start(
+        client: &Client,
+        journal: Arc<Journal>,
+        slowness: u64,
+        has_pods: bool,
+        rng: &mut Rng,
+    ) -> Arc<Load> {
+        let load = Arc::new(Load { slowness, ..Load::idle(client, journal) });
         counter::create(client).await;
         releases::create(client).await;
         load.spawn(counter::write(Arc::clone(&load), rng.fork()));

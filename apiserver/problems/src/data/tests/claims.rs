@@ -19,7 +19,7 @@ pub fn claim(node: &str, change: impl FnOnce(&mut DataRecord)) -> Object {
     aged(claim.into(), 3_600)
 }
 
-fn lost(object: &Object) -> Object {
+pub fn lost(object: &Object) -> Object {
     let mut claim = object.as_claim().expect("a claim").clone();
     claim.status.get_or_insert_default().phase = LOST.to_owned();
     claim.into()
@@ -36,7 +36,7 @@ fn give_standby(data: &mut DataRecord, copy: Option<(&str, i64)>) {
     });
 }
 
-fn with_standby(node: &str, copy: Option<(&str, i64)>, problem: &str) -> Object {
+pub fn with_standby(node: &str, copy: Option<(&str, i64)>, problem: &str) -> Object {
     claim(node, |data| {
         give_standby(data, copy);
         data.standby_problem = problem.to_owned();

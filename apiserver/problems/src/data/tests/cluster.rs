@@ -8,11 +8,11 @@ use crate::data::{
 
 const DAY_S: i64 = 86_400;
 
-fn failure(age_s: i64) -> Option<DatedFailure> {
+pub fn failure(age_s: i64) -> Option<DatedFailure> {
     Some(DatedFailure { since: ago(age_s), reason: "REASON".into() })
 }
 
-fn server(address: &str) -> ApiServerFacts {
+pub fn server(address: &str) -> ApiServerFacts {
     ApiServerFacts { address: address.to_owned(), ..ApiServerFacts::default() }
 }
 
@@ -133,6 +133,7 @@ fn a_certificate_counts_when_its_renewal_should_have_happened() {
         (site("shop/web"), Some((365, 364)), true, None, ""),
         (site("shop/web"), Some((365, 364)), true, failure(899), ""),
         (site("shop/web"), Some((365, 364)), true, failure(900), "CertificateNotIssued*for shop.example: REASON"),
+        (site("a/HTTPRoute/r"), None, false, failure(900), "NotIssued/HTTPRoute/a/r:*minictl why httproute/r -n a"),
         (site("bank/web shop/web"), None, false, failure(900), "CertificateNotIssued/Secret/kube-system/tls"),
         (CertificateRole::Authority, Some((3_650, 91)), true, None, ""),
         (CertificateRole::Authority, Some((3_650, 89)), true, None, "the cluster's CA expires"),
@@ -155,6 +156,17 @@ fn a_certificate_counts_when_its_renewal_should_have_happened() {
     }
 }
 
+/// An image on these nodes, whose condition `lack` has been false for so long.
+pub fn image(keepers: &str, lack: &str, age_s: i64) -> ClusterImage {
+    let mut image = ClusterImage::new("docker.io/library/web:1");
+    let keepers = keepers.split_whitespace().map(str::to_owned).collect();
+    image.status.versions.push(ImageVersion { id: "sha256:abc".into(), nodes: keepers, ..ImageVersion::default() });
+    let (r#type, status, message, last_transition_time) =
+        (lack.into(), "False".into(), "REASON".into(), Some(ago(age_s)));
+    image.status.conditions.push(Condition { r#type, status, message, last_transition_time, ..Condition::default() });
+    image
+}
+
 #[test]
 fn an_image_needs_two_copies_only_where_two_nodes_can_keep_them() {
     for (keepers, lack, age_s, nodes, want) in [
@@ -169,18 +181,7 @@ fn an_image_needs_two_copies_only_where_two_nodes_can_keep_them() {
         ("", AVAILABLE, -9_000, "a", ""),
         ("lost", AVAILABLE, 900, "a lost", ""),
     ] {
-        let mut image = ClusterImage::new("docker.io/library/web:1");
-        let keepers = keepers.split_whitespace().map(str::to_owned).collect();
-        image.status.versions.push(ImageVersion { id: "sha256:abc".into(), nodes: keepers, ..ImageVersion::default() });
-        let (r#type, status, message, last_transition_time) =
-            (lack.into(), "False".into(), "REASON".into(), Some(ago(age_s)));
-        image.status.conditions.push(Condition {
-            r#type,
-            status,
-            message,
-            last_transition_time,
-            ..Condition::default()
-        });
+        let mut image = image(keepers, lack, age_s);
         let mut scene = Scene::new([]);
         scene.objects.0.clear();
         for name in nodes.split(' ') {

@@ -1,5 +1,6 @@
 //! Each row of these tables has parts of the one problem that a new tracker lists, or nothing.
 
+mod alarms;
 mod backups;
 mod claims;
 mod cluster;

@@ -1,0 +1,91 @@
+//! Each of these kinds reaches a receiver of alarms.
+
+use minipod_cluster_images::{AVAILABLE, REDUNDANT};
+use minipod_proto::{
+    data_kinds::CareRecord,
+    v1::{ClockOffset, FullFileSystem},
+};
+
+use super::{
+    backups::{destination, plan},
+    claims::{claim, lost, with_standby},
+    cluster::{failure, image, server},
+    *,
+};
+use crate::{
+    ProblemKind::{self, *},
+    data::{ApiServerFacts, StoreFacts, StoreMemberFacts},
+    tests::alarms::kinds_told,
+};
+
+/// A cluster that has had a problem of this kind for a while.
+fn broken(kind: ProblemKind) -> Option<Scene> {
+    let of_store = |store| Scene::with_facts(DataFacts { store, servers: vec![server("own")], ..DataFacts::default() });
+    let of_server = |server| Scene::with_facts(DataFacts { servers: vec![server], ..DataFacts::default() });
+    let of_node = |warnings| Scene::new([node("a", warnings), claim("a", |_| {})]);
+    let of_plan = |spec, status, claim| {
+        Scene::new([plan(Kind::BackupPlan, spec, status), destination("", &Default::default()), claim])
+    };
+    let of_care = |care| Scene::new([destination("", &CareRecord { cared_at: Some(ago(0)), ..care })]);
+    let of_operation = |kind, fields| Scene::new([object(kind, "shop", fields)]);
+    let member = |absence| StoreMemberFacts { name: "b".into(), is_voter: true, absence };
+    let saved = claim("a", |_| {});
+    Some(match kind {
+        StoreDown => of_store(StoreFacts { unreachable: failure(900), ..StoreFacts::default() }),
+        StoreMemberDown => {
+            of_store(StoreFacts { members: [None, None, failure(900)].map(member).into(), ..StoreFacts::default() })
+        }
+        StoreNearlyFull => of_store(StoreFacts { fullness: failure(900), ..StoreFacts::default() }),
+        SnapshotFailed => of_server(ApiServerFacts { snapshot_failure: failure(900), ..server("own") }),
+        CertificateNotIssued => of_server(ApiServerFacts { renewal_failure: failure(900), ..server("own") }),
+        CertificateExpiring => of_node(NodeWarnings { login_end: Some(ago(0)), ..NodeWarnings::default() }),
+        ClockOff => {
+            let clock = Some(ClockOffset { ahead_seconds: 600, server: "own".into(), since: Some(ago(900)) });
+            of_node(NodeWarnings { clock, ..NodeWarnings::default() })
+        }
+        BackupFailed => of_plan("", "phase: Failed, failures: 9, dueAt: @9000", saved),
+        BackupOverdue => of_plan("", "dueAt: @9000", saved),
+        BackupBlocked => of_plan("destination: b", "", saved),
+        BackupSuspended => of_plan("suspend: true", "lastBackupAt: @900000", saved),
+        ClaimNotBackedUp => of_plan("", "", claim("a", |data| data.backup_problem = "too deep".into())),
+        BackupDamaged => {
+            of_care(CareRecord { damage: [("shop".into(), "b is damaged".into())].into(), ..Default::default() })
+        }
+        BackupCareFailed => of_care(CareRecord { problem: "no disk".into(), ..Default::default() }),
+        ClaimLost => Scene::new([lost(&saved)]),
+        ClaimNearlyFull => {
+            let full = FullFileSystem {
+                claim: "shop/data".into(),
+                below_percent: 10,
+                since: Some(ago(900)),
+                ..Default::default()
+            };
+            of_node(NodeWarnings { file_systems: vec![full], ..NodeWarnings::default() })
+        }
+        ClaimCopyOld => Scene::new([with_standby("a", Some(("b", 900)), "disk full")]),
+        MoveFailed => of_operation(Kind::VolumeMove, "status: {phase: Failed, message: no room}"),
+        MoveStuck => of_operation(Kind::VolumeMove, "spec: {claim: data}"),
+        PromotionStuck => of_operation(Kind::VolumeMove, "spec: {claim: data, promote: true}"),
+        RestoreFailed => of_operation(Kind::VolumeRestore, "status: {phase: Failed, message: no room}"),
+        RestoreStuck => of_operation(Kind::VolumeRestore, "status: {phase: Switching, message: a budget}"),
+        RestoreIncomplete => Scene::new([claim("", |data| data.awaits_restore = true)]),
+        ImageLost => Scene::new([image("", AVAILABLE, 900).to_object()]),
+        ImageLacksCopies => Scene::new([image("a", REDUNDANT, 900).to_object()]),
+        _ => return None,
+    })
+}
+
+/// The other tests of this folder have the usual remedy for each state.
+#[test]
+fn a_receiver_hears_of_each_kind_of_data_and_the_store() {
+    for &kind in ProblemKind::ALL.iter().filter(|kind| **kind > JobFailed) {
+        let mut scene = broken(kind).unwrap_or_else(|| panic!("{kind:?} needs a scene"));
+        let mut lists = vec![(scene.timers.now_ms, scene.report())];
+        let healthy = Scene::new([]);
+        (scene.objects, scene.facts) = (healthy.objects, healthy.facts);
+        for _ in 0..2 {
+            lists.push((scene.pass(600).timers.now_ms, scene.report()));
+        }
+        assert_eq!(kinds_told(&lists), [kind].into());
+    }
+}

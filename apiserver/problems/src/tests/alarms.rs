@@ -1,0 +1,120 @@
+//! Follows problems from their stories to the messages that a receiver gets.
+
+use std::{collections::BTreeSet, time::Duration};
+
+use minipod_apiserver_alarms::{Courier, CourierSight, CourierStep, Findings, FoundList, Moment, SaveOutcome};
+use minipod_proto::{
+    alarms::{AlarmFormat, AlarmTarget},
+    v1::Time,
+};
+use serde_json::Value as Json;
+
+use super::story::Story;
+use crate::{Problem, ProblemId, ProblemKind, ProblemReport};
+
+/// The last list stands for this time. It is longer than all waits of the alarms.
+const LAST_LIST_MS: i64 = 7_200_000;
+
+/// The bodies that a target gets while the lists follow each other. Each list has its time.
+fn messages(lists: &[(i64, ProblemReport)], format: AlarmFormat) -> Vec<String> {
+    let moment = |ms: i64| Moment { running: Duration::from_millis(ms.unsigned_abs()), wall: Time::from_unix_ms(ms) };
+    let (mut target, mut bodies) = (AlarmTarget::default(), Vec::new());
+    target.spec.format = format;
+    let mut courier = Courier::new("server", "server", Duration::ZERO, &target, moment(0));
+    for (index, (start_ms, list)) in lists.iter().enumerate() {
+        let problems = &Vec::from_iter(list.problems.iter().map(Problem::to_message));
+        let undecided = &Vec::from_iter(list.undecided.iter().map(ProblemId::to_string));
+        let found = FoundList { problems, undecided, is_certain: list.is_settled, in_namespace: |_, _| None };
+        let findings = &Findings::new(&target, found);
+        let (mut now_ms, end_ms) = (*start_ms, lists.get(index + 1).map_or(start_ms + LAST_LIST_MS, |next| next.0));
+        while now_ms <= end_ms {
+            let now = moment(now_ms);
+            match courier.next(&CourierSight {
+                now,
+                target: &target,
+                findings,
+                secret: Ok(1),
+                lacks_store: false,
+                lacks_room: false,
+                sender_summary: None,
+                own_summary: None,
+            }) {
+                // The steps grow, so that a day takes few of them.
+                CourierStep::Wait(time) => now_ms += (time.as_millis() as i64).max((now_ms - start_ms) / 2),
+                CourierStep::Save(status) => {
+                    target.status = status;
+                    courier.saved(SaveOutcome::Stored, now);
+                }
+                CourierStep::Send(message) => {
+                    bodies.extend(message.request().body);
+                    courier.delivered(None, now);
+                }
+            }
+        }
+    }
+    bodies
+}
+
+/// The kinds of which a receiver hears the beginning, with a listed cause, and then the end. All formats must agree.
+pub(crate) fn kinds_told(lists: &[(i64, ProblemReport)]) -> BTreeSet<ProblemKind> {
+    let [webhook, ntfy, slack] =
+        [AlarmFormat::Alertmanager, AlarmFormat::Ntfy, AlarmFormat::Slack].map(|format| messages(lists, format));
+    let (mut open, mut told) = (BTreeSet::new(), BTreeSet::new());
+    for (index, body) in webhook.iter().enumerate() {
+        let body: Json = serde_json::from_str(body).expect("JSON");
+        for alert in body["alerts"].as_array().expect("alerts") {
+            let text = |pointer| alert.pointer(pointer).and_then(Json::as_str).expect(pointer);
+            let kind = ProblemKind::from_name(text("/labels/alertname")).expect("a kind");
+            let (cause, id) = (text("/annotations/description"), text("/fingerprint").to_owned());
+            if text("/status") == "resolved" {
+                told.extend(open.remove(&id).then_some(kind));
+            } else if open.insert(id) {
+                let mut listed = lists.iter().flat_map(|(_, list)| &list.problems);
+                assert!(listed.any(|problem| problem.id.kind == kind && problem.cause == cause), "{alert}");
+                assert!(ntfy[index].contains(cause), "{cause}: {}", ntfy[index]);
+            } else {
+                continue;
+            }
+            assert!(ntfy[index].contains(kind.name()) && slack[index].contains(kind.name()), "{}", slack[index]);
+        }
+    }
+    told
+}
+
+/// `data/tests/alarms.rs` has the other kinds.
+#[test]
+fn a_receiver_hears_of_each_kind_of_nodes_pods_and_workloads() {
+    let mut untold = Vec::from_iter(ProblemKind::ALL.iter().filter(|kind| **kind <= ProblemKind::JobFailed));
+    for text in super::STORIES.join("\n").split("\n\n") {
+        let mut story = Story::new();
+        text.lines().filter(|line| !line.starts_with(['#', '='])).chain(["+1h"]).for_each(|line| story.play(line));
+        let told = kinds_told(&story.lists);
+        untold.retain(|kind| !told.contains(kind));
+    }
+    assert!(untold.is_empty(), "no story has the beginning and the end of {untold:?}");
+}
+
+/// Pods without a workload are the worst case, because each has a problem of its own.
+#[test]
+fn a_thousand_pods_that_begin_to_crash_and_go_within_minutes_give_a_handful_of_messages() {
+    let mut story = Story::new();
+    let end = "{exitCode: 3, reason: Error, startedAt: NOW, finishedAt: NOW}";
+    let state = "{waiting: {reason: CrashLoopBackOff, message: back-off 300s restarting}}";
+    let status = format!("{{name: app, restartCount: 9, state: {state}, lastState: {{terminated: {end}}}}}");
+    let pod =
+        format!("{{spec: {{nodeName: a, containers: [{{name: app}}]}}, status: {{containerStatuses: [{status}]}}}}");
+    for wave in 0..5 {
+        (0..200).for_each(|number| story.step(&format!("put pod web-{wave}-{number} {pod}")));
+        story.play("leader; +1m");
+    }
+    assert_eq!(story.report.problems.len(), 1_000);
+    for wave in 0..5 {
+        (0..200).for_each(|number| story.step(&format!("rm pod web-{wave}-{number}")));
+        story.look();
+        story.play("+1m");
+    }
+    story.play("+1h");
+    let bodies = messages(&story.lists, AlarmFormat::Alertmanager);
+    let last: Json = serde_json::from_str(bodies.last().expect("a message")).expect("JSON");
+    assert!(bodies.len() <= 6 && last["status"] == "resolved", "{} messages, and the last is {last}", bodies.len());
+}

@@ -1,0 +1,110 @@
+//! No fault is silent. A *round* adds a target of alarms, breaks the cluster, and heals it. The target must get one
+//! beginning and one end for each fault, and nothing else. These clusters have no load.
+//!
+//! | file | what it does |
+//! |---|---|
+//! | `faults.txt` | lists the alarms of each fault; `table.rs` reads it |
+//! | `round.rs` | adds the target, and judges its messages |
+//! | `servers.rs` | breaks API servers, the store and the schedulers |
+//! | `machines.rs` | breaks nodes and their network |
+//! | `work.rs` | breaks apps and their data, or only uses them; `app.rs` has their manifests |
+
+mod app;
+mod machines;
+mod round;
+mod servers;
+mod table;
+mod work;
+
+use std::time::Duration;
+
+use self::app::{App, FAILS};
+use self::round::Round;
+use crate::case;
+use crate::run::{Run, Setup};
+use crate::strikes::Strike;
+
+/// A pod has 50 s to start, and a scheduler 15 s to look at it. So a busy machine makes no problem.
+const ONE_SERVER: Setup = Setup {
+    nodes: 2,
+    servers: 1,
+    schedulers: 1,
+    server_flags: &["--problem-haste=12"],
+    has_load: false,
+    ..Setup::USUAL
+};
+
+/// A problem that has wrongly left the list gets the message of its end within this time.
+const UNTIL_END: Duration = Duration::from_secs(15);
+
+#[test]
+fn a_crash_loop_and_a_lost_node_are_told() {
+    let setup = Setup { server_flags: &["--problem-haste=20", "--node-grace=6s"], ..ONE_SERVER };
+    case::passes("a_crash_loop_and_a_lost_node_are_told", &setup, async |run: &mut Run| {
+        let round = Round::begin(run, "crash-and-loss").await;
+        run.apply(&[App { of_pod: "nodeName: node-a,", script: FAILS, ..App::new("web") }.manifest()]).await;
+        run.strike(&Strike::Cut("node-b".to_owned()));
+        round.until_told(run, Duration::ZERO).await;
+        run.heal();
+        run.minictl(&["delete", "deployment/web"]).await;
+        round.until_ended(run).await;
+    });
+}
+
+/// Only `cargo xtask test --all` runs these.
+mod long {
+    use super::{ONE_SERVER, machines, servers, work};
+    use crate::case::passes;
+    use crate::run::Setup;
+
+    /// With this grace, a server looks at the store's members every 4 s. So an election is over before it is a problem.
+    const THREE_SERVERS: Setup =
+        Setup { nodes: 1, servers: 3, server_flags: &["--problem-haste=10", "--node-grace=6s"], ..ONE_SERVER };
+
+    #[test]
+    fn a_lost_sender_is_told() {
+        passes("a_lost_sender_is_told", &THREE_SERVERS, servers::lose_sender);
+    }
+
+    #[test]
+    fn a_server_that_ends_is_told() {
+        passes("a_server_that_ends_is_told", &THREE_SERVERS, servers::end_servers);
+    }
+
+    #[test]
+    fn a_server_without_a_majority_is_told() {
+        passes("a_server_without_a_majority_is_told", &THREE_SERVERS, servers::lose_majority);
+    }
+
+    #[test]
+    fn dead_schedulers_and_a_full_store_are_told() {
+        let server_flags = &["--problem-haste=10", "--node-grace=6s", "--store-quota=16Mi", "--keep-history=1s"];
+        let setup = Setup { schedulers: 2, server_flags, ..THREE_SERVERS };
+        passes("dead_schedulers_and_a_full_store_are_told", &setup, servers::kill_schedulers_and_fill_store);
+    }
+
+    #[test]
+    fn broken_nodes_are_told() {
+        passes("broken_nodes_are_told", &Setup { nodes: 7, ..ONE_SERVER }, machines::break_each_node);
+    }
+
+    #[test]
+    fn a_broken_encrypted_path_is_told() {
+        passes("a_broken_encrypted_path_is_told", &Setup { nodes: 3, ..ONE_SERVER }, machines::break_paths);
+    }
+
+    #[test]
+    fn broken_apps_are_told() {
+        passes("broken_apps_are_told", &ONE_SERVER, work::break_apps);
+    }
+
+    #[test]
+    fn unprotected_data_is_told() {
+        passes("unprotected_data_is_told", &ONE_SERVER, work::break_protection);
+    }
+
+    #[test]
+    fn a_healthy_cluster_tells_nothing() {
+        passes("a_healthy_cluster_tells_nothing", &Setup { nodes: 3, ..ONE_SERVER }, work::update_drain_and_sleep);
+    }
+}

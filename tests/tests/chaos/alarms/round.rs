@@ -1,0 +1,145 @@
+//! A target of alarms for one round, and the judge of its messages.
+
+use std::time::Duration;
+
+use minipod_proto::Kind;
+use minipod_proto::alarms::{AlarmTarget, AlarmTargetStatus};
+use minipod_tests::alarm_receiver::{AlarmReceiver, news_in};
+use minipod_tests::wait;
+use tokio::net::TcpListener;
+
+use super::table::{self, WantedAlarm};
+use crate::run::Run;
+
+/// Each round has a new target, because a target holds back the end of a problem that has come back.
+pub struct Round {
+    name: &'static str,
+    receiver: AlarmReceiver,
+    wanted: Vec<WantedAlarm>,
+}
+
+/// The news that a round has had of one alarm.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum Heard {
+    Nothing,
+    Beginning,
+    End,
+}
+
+impl Round {
+    /// Waits until the cluster is healthy, and adds the target.
+    pub async fn begin(run: &Run, name: &'static str) -> Round {
+        wait::until("a cluster without problems", || has_no_problem(run)).await;
+        let receiver = AlarmReceiver::on(TcpListener::bind((run.slot().gateway(), 0)).await.expect("a free port"));
+        let url = receiver.url();
+        run.minictl(&["alarms", "add", name, &url, "--format=alertmanager", "--group-wait=1s", "--no-test"]).await;
+        run.journal.note(format_args!("the round {name} begins"));
+        Round { name, receiver, wanted: table::alarms_of(name) }
+    }
+
+    /// The API server that sends the target's messages.
+    pub async fn sender(&self, run: &mut Run) -> String {
+        let id = wait::until("a sender", || async {
+            Some(self.status(run).await?.sender).filter(|id| !id.is_empty()).ok_or("it has none".to_owned())
+        })
+        .await;
+        let has_id = |server: &String| {
+            let log = std::fs::read_to_string(run.cluster.local.daemon(server).expect("a server").log());
+            log.expect("its log").lines().any(|line| line.contains("starting") && line.contains(&id))
+        };
+        run.servers.clone().into_iter().find(has_id).unwrap_or_else(|| panic!("no API server has the id {id}"))
+    }
+
+    /// Says which API server the rows of the round mean.
+    pub fn name_server(&mut self, run: &mut Run, server: &str) {
+        let mut flags = run.daemon(server).launch().arguments.iter();
+        let address = flags.find_map(|flag| flag.strip_prefix("--secure-listen=")).expect("an address");
+        for alarm in &mut self.wanted {
+            alarm.object = alarm.object.replace("ADDRESS", address);
+            alarm.cause = alarm.cause.replace("SERVER", server);
+        }
+    }
+
+    /// Checks that no message has come yet, and that none comes in this time.
+    pub async fn stays_silent(&self, span: Duration) {
+        tokio::time::sleep(span).await;
+        self.judge(Heard::Nothing);
+    }
+
+    /// Waits for all beginnings. Then the faults stay for `span`, in which no further message may come.
+    pub async fn until_told(&self, run: &Run, span: Duration) {
+        self.until_all(run, Heard::Beginning).await;
+        tokio::time::sleep(span).await;
+        self.judge(Heard::Beginning);
+    }
+
+    /// Waits for all ends, and until no further message can be on its way. Removes the target.
+    pub async fn until_ended(self, run: &Run) {
+        self.until_all(run, Heard::End).await;
+        wait::until("the cluster and the target to rest", || async {
+            self.judge(Heard::End);
+            has_no_problem(run).await?;
+            let open = self.status(run).await?.alarms;
+            if open.is_empty() { Ok(()) } else { Err(format!("{open:?}")) }
+        })
+        .await;
+        run.minictl(&["alarms", "remove", self.name]).await;
+        self.judge(Heard::End);
+    }
+
+    async fn until_all(&self, run: &Run, stage: Heard) {
+        let mut noted = 0;
+        wait::until(&format!("the {stage:?} of each alarm of the round {}", self.name), || {
+            for news in news_in(&self.receiver.requests()).into_iter().skip(noted) {
+                run.journal.note(format_args!("{news:?}"));
+                noted += 1;
+            }
+            let heard = self.judge(stage);
+            let missing = Vec::from_iter(self.wanted.iter().zip(heard).filter(|(_, heard)| *heard < stage));
+            std::future::ready(if missing.is_empty() { Ok(()) } else { Err(format!("missing: {missing:#?}")) })
+        })
+        .await;
+    }
+
+    /// Fails at news that is unrelated, repeated, or beyond `furthest`. Returns the state of each wanted alarm.
+    fn judge(&self, furthest: Heard) -> Vec<Heard> {
+        let requests = self.receiver.requests();
+        let all = news_in(&requests);
+        let mut heard = vec![Heard::Nothing; self.wanted.len()];
+        for news in &all {
+            let index = self.wanted.iter().position(|alarm| alarm.kind == news.kind && alarm.object == news.object);
+            let index = index.unwrap_or_else(|| panic!("an unrelated alarm: {news:?}"));
+            let (before, now) =
+                if news.is_end { (Heard::Beginning, Heard::End) } else { (Heard::Nothing, Heard::Beginning) };
+            assert!(heard[index] == before && now <= furthest, "{news:?} is repeated or early: {all:#?}");
+            assert!(
+                self.wanted[index].has_cause(&news.cause),
+                "want the cause {:?}: {news:?}",
+                self.wanted[index].cause
+            );
+            heard[index] = now;
+        }
+        for (index, request) in requests.iter().enumerate() {
+            let has_news = news_in(&requests[..=index]).len() > news_in(&requests[..index]).len();
+            assert!(has_news, "a message has no news: {}", request.body);
+        }
+        heard
+    }
+
+    async fn status(&self, run: &Run) -> Result<AlarmTargetStatus, String> {
+        let stored = run.client().get_object(Kind::AlarmTarget, "", self.name).await;
+        Ok(AlarmTarget::read(&stored.map_err(|error| error.to_string())?).expect("a target").status)
+    }
+}
+
+async fn has_no_problem(run: &Run) -> Result<(), String> {
+    for server in &run.load.servers {
+        let list = server.problems("").await.map_err(|error| error.to_string())?;
+        if !list.problems.is_empty() || !list.doubts.is_empty() {
+            // Each question costs a debug build some milliseconds.
+            tokio::time::sleep(Duration::from_millis(500)).await;
+            return Err(format!("{list:?}"));
+        }
+    }
+    Ok(())
+}
