@@ -99,13 +99,13 @@ impl Agent {
 }
 
 /// Creates an object. Returns the warnings of the answer.
-async fn add(server: &Server, object: Json) -> String {
+pub async fn add(server: &Server, object: Json) -> String {
     let object = manifest::parse(&object.to_string()).expect("a manifest").remove(0);
     let answer = server.objects().await.create(create(object)).await.expect("the object is created");
     format!("{:?}", answer.metadata().get_all(minipod_identity::WARNING).iter().collect::<Vec<_>>())
 }
 
-async fn patch(server: &Server, kind: &str, key: &str, change: Json) {
+pub async fn patch(server: &Server, kind: &str, key: &str, change: Json) {
     let (namespace, name) = key.split_once('/').unwrap_or(("", key));
     let request = PatchRequest {
         kind: kind.into(),
@@ -117,7 +117,7 @@ async fn patch(server: &Server, kind: &str, key: &str, change: Json) {
     server.objects().await.patch(request).await.expect("the object is patched");
 }
 
-async fn remove(server: &Server, kind: &str, key: &str) {
+pub async fn remove(server: &Server, kind: &str, key: &str) {
     let (namespace, name) = key.split_once('/').unwrap_or(("", key));
     server.objects().await.delete(delete(kind, namespace, name)).await.expect("the object is deleted");
     until_gone(server, kind, namespace, name).await;
@@ -145,18 +145,18 @@ async fn until_event(server: &Server, name: &str, reason: &str) -> Json {
     .await
 }
 
-fn object(api_version: &str, kind: &str, key: &str) -> Json {
+pub fn object(api_version: &str, kind: &str, key: &str) -> Json {
     let (namespace, name) = key.split_once('/').unwrap_or(("", key));
     json!({"apiVersion": api_version, "kind": kind, "metadata": {"namespace": namespace, "name": name}})
 }
 
-fn with(mut object: Json, field: &str, value: Json) -> Json {
+pub fn with(mut object: Json, field: &str, value: Json) -> Json {
     object[field] = value;
     object
 }
 
 /// An Ingress that leads a host to the port 80 of the Service `web`.
-fn ingress(key: &str, host: &str) -> Json {
+pub fn ingress(key: &str, host: &str) -> Json {
     let path =
         json!({"path": "/", "pathType": "Prefix", "backend": {"service": {"name": "web", "port": {"number": 80}}}});
     let spec = json!({"ingressClassName": "minipod", "rules": [{"host": host, "http": {"paths": [path]}}]});

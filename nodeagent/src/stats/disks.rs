@@ -83,7 +83,7 @@ impl Disks {
     /// The file systems of the claims that pods use, without those that do not answer. Blocks briefly.
     #[must_use]
     pub fn claims(&self, states: &PodStates, paths: &Paths) -> BTreeMap<ClaimName, FileSystem> {
-        self.of_claims(states, paths).into_iter().map(|(claim, disk)| (claim, disk.file_system)).collect()
+        self.of_claims(states, paths).into_iter().filter_map(|(claim, disk)| Some((claim, disk?.file_system))).collect()
     }
 
     /// The disks of directories of the node, without those that do not answer. Blocks briefly.
@@ -93,9 +93,9 @@ impl Disks {
         self.of_node.get(jobs, FILE_SYSTEMS).into_iter().filter_map(|(dir, found)| Some((dir, found?))).collect()
     }
 
-    /// As [`Disks::claims`], with the place of each file system.
+    /// The disk of each claim that pods use, or `None` if it does not answer. Blocks briefly.
     #[must_use]
-    pub fn of_claims(&self, states: &PodStates, paths: &Paths) -> BTreeMap<ClaimName, MeasuredDisk> {
+    pub fn of_claims(&self, states: &PodStates, paths: &Paths) -> BTreeMap<ClaimName, Option<MeasuredDisk>> {
         let mut jobs = BTreeMap::new();
         for (uid, state) in states.all().into_iter().filter(|(_, state)| state.has_volumes()) {
             for volume in &state.pod.spec().volumes {
@@ -105,7 +105,9 @@ impl Disks {
                 }
             }
         }
-        self.claims.get(jobs, FILE_SYSTEMS).into_iter().filter_map(|(claim, found)| Some((claim, found?))).collect()
+        let mut all = BTreeMap::from_iter(jobs.keys().map(|claim| (claim.clone(), None)));
+        all.extend(self.claims.get(jobs, FILE_SYSTEMS).into_iter().filter(|(_, found)| found.is_some()));
+        all
     }
 
     /// The disk use of directories. One that the last walk did not know is missing. Blocks briefly.

@@ -20,7 +20,7 @@ use self::clock::ClockComparison;
 use self::space::{FreeSpaceLimits, WatchedFileSystem};
 use crate::node::pressure::thresholds::Threshold;
 use crate::pod::host::PodHost;
-use crate::stats::disks::Disks;
+use crate::stats::disks::{Disks, MeasuredDisk};
 
 /// The pause before each measurement. The first pause gives adopted pods the time to find their volumes.
 const MEASURE_EVERY: Duration = Duration::from_secs(30);
@@ -94,13 +94,15 @@ impl WarningFinder {
             if let Some(disk) = of_node.remove(&path).filter(|disk| !devices.contains(&disk.device)) {
                 devices.push(disk.device);
                 let (claim, path) = (String::new(), path.display().to_string());
-                watched.push(WatchedFileSystem { claim, path, found: disk.file_system, limits });
+                watched.push(WatchedFileSystem { claim, path, found: Some(disk.file_system), limits });
             }
         }
-        let claims = self.disks.of_claims(states, paths).into_iter();
-        for (claim, disk) in claims.filter(|(_, disk)| disk.is_writable && !devices.contains(&disk.device)) {
+        let is_own = |disk: MeasuredDisk| disk.is_writable && !devices.contains(&disk.device);
+        for (claim, disk) in self.disks.of_claims(states, paths).into_iter().filter(|(_, disk)| disk.is_none_or(is_own))
+        {
+            let found = disk.map(|disk| disk.file_system);
             let (claim, path) = (format!("{}/{}", claim.namespace, claim.name), String::new());
-            watched.push(WatchedFileSystem { claim, path, found: disk.file_system, limits: FreeSpaceLimits::OfVolume });
+            watched.push(WatchedFileSystem { claim, path, found, limits: FreeSpaceLimits::OfVolume });
         }
         watched
     }

@@ -22,14 +22,15 @@ pub(super) enum FreeSpaceLimits {
 pub(super) struct WatchedFileSystem {
     pub claim: String,
     pub path: String,
-    pub found: FileSystem,
+    /// `None` if it does not answer.
+    pub found: Option<FileSystem>,
     pub limits: FreeSpaceLimits,
 }
 
 impl WatchedFileSystem {
     /// The free amount, the whole amount and the limit, for inodes or for bytes.
     fn amounts(&self, of_inodes: bool) -> [u64; 3] {
-        let FileSystem { available_bytes, capacity_bytes, inodes_free, inodes, .. } = self.found;
+        let FileSystem { available_bytes, capacity_bytes, inodes_free, inodes, .. } = self.found.unwrap_or_default();
         let (free, whole, signals) = match of_inodes {
             true => (inodes_free, inodes, [Signal::NodefsInodesFree, Signal::ImagefsInodesFree]),
             false => (available_bytes, capacity_bytes, [Signal::NodefsAvailable, Signal::ImagefsAvailable]),
@@ -69,6 +70,10 @@ pub(super) fn full_file_systems(
 
 fn warning(watched: &WatchedFileSystem, reported: &[FullFileSystem], now: Time) -> Option<FullFileSystem> {
     let before = reported.iter().find(|before| before.claim == watched.claim && before.path == watched.path);
+    // A server that hangs has not freed any space.
+    if watched.found.is_none() {
+        return before.cloned();
+    }
     let lacks = [false, true].into_iter().filter_map(|of_inodes| {
         let percent = before.filter(|before| before.lacks_inodes == of_inodes).map(|before| before.below_percent);
         Some((watched.below_percent(of_inodes, percent)?, of_inodes))
@@ -89,8 +94,8 @@ mod tests {
     use super::*;
     use crate::node::pressure::thresholds::Amount;
 
-    fn watched(found: FileSystem, limits: FreeSpaceLimits) -> [WatchedFileSystem; 1] {
-        [WatchedFileSystem { claim: String::new(), path: "/data".into(), found, limits }]
+    fn watched(found: impl Into<Option<FileSystem>>, limits: FreeSpaceLimits) -> [WatchedFileSystem; 1] {
+        [WatchedFileSystem { claim: String::new(), path: "/data".into(), found: found.into(), limits }]
     }
 
     #[test]
@@ -114,6 +119,8 @@ mod tests {
                 full_file_systems(&watched(found, FreeSpaceLimits::OfVolume), &reported, Time::from_unix(second, 0));
             let got = reported.first().map(|full| (full.below_percent, full.since.unwrap_or_default().seconds));
             assert_eq!(got, want, "{available_bytes} bytes free");
+            let silent = watched(None::<FileSystem>, FreeSpaceLimits::OfVolume);
+            assert_eq!(full_file_systems(&silent, &reported, Time::default()), reported);
         }
     }
 

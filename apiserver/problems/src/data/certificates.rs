@@ -112,7 +112,9 @@ fn subject(role: &CertificateRole) -> String {
 fn object_and_command(look: &Look, role: &CertificateRole) -> (ProblemObject, String) {
     let named = |kind: Kind, key: &str| {
         let (namespace, name) = key.split_once('/').unwrap_or_default();
-        ProblemObject { kind: kind.name().to_owned(), namespace: namespace.to_owned(), name: name.to_owned() }
+        // The key of a Gateway or a route also has its kind.
+        let (kind, name) = name.split_once('/').unwrap_or((kind.name(), name));
+        ProblemObject { kind: kind.to_owned(), namespace: namespace.to_owned(), name: name.to_owned() }
     };
     let (object, verb) = match role {
         CertificateRole::Authority => {

@@ -124,7 +124,7 @@ pub enum CertificateRole {
         secret: String,
         /// Empty for the default certificate.
         host: String,
-        /// The `NAMESPACE/NAME` of each Ingress that needs it.
+        /// The `NAMESPACE/NAME` of each Ingress that needs it, or `NAMESPACE/KIND/NAME` of a Gateway or a route.
         ingresses: Vec<String>,
     },
 }

@@ -10,7 +10,7 @@ use crate::check::facts::Stored;
 use crate::check::finding::Finding;
 use crate::check::finding::Invariant::{Bounded, Converged};
 use crate::check::finding::Proof::{Lasting, Twice};
-use crate::view::helpers::title;
+use crate::view::helpers::origin;
 
 pub(super) fn judge(store: &Stored, out: &mut Vec<Finding>) {
     for node in store.nodes.values() {
@@ -73,10 +73,11 @@ fn problem_of(pod: &Pod, store: &Stored) -> Option<String> {
 
 /// A predecessor may run for any time, because it serves until the next version works.
 fn helper_problem(pod: &Pod, helper: &PodHelper, now_ms: i64) -> Option<String> {
+    let title = || format!("container {} ({})", helper.name(), origin(helper));
     if pod.status().of_helper(helper).is_none() {
-        return Some(format!("has the {}, which its node has not taken up", title(helper)));
+        return Some(format!("has the {}, which its node has not taken up", title()));
     }
     let grace_ms = pod.spec().grace_seconds().saturating_mul(1000);
     let is_late = helper.role() == Role::Leaving && helper.since?.unix_ms().saturating_add(grace_ms) < now_ms;
-    is_late.then(|| format!("still has the {}, although its grace period has ended", title(helper)))
+    is_late.then(|| format!("still has the {}, although its grace period has ended", title()))
 }

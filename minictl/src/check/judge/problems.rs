@@ -18,10 +18,7 @@ pub(super) fn judge(facts: &Facts, out: &mut Judgement) {
             out.notes.extend(list.doubts.iter().map(|doubt| format!("warnings may be missing: {doubt}")));
         }
         Some(Err(why)) => {
-            let text = format!(
-                "failed backups, failed releases and the cluster's other problems are missing here: {}",
-                why.reason
-            );
+            let text = format!("failed releases, damaged backups and other problems are missing here: {}", why.reason);
             out.warnings.push(text.clone());
             out.gaps.push(Gap { invariants: &[], source: Source::Objects, text, is_transient: why.is_transient });
         }

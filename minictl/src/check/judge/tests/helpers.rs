@@ -124,7 +124,7 @@ fn the_faults_of_a_release_are_found() {
         (|f| f.overlap().report(1).attempt = Some(1), &["O run 0 of container h-abcdef", "A run 1"]),
         (|f| f.overlap().report(1).attempt = None, &["C has not reported run 0 of container h-abcdef"]),
         (|f| f.overlap().kill(NEW).p().status_mut().helpers.truncate(1), &["C revision 2), which its node has not"]),
-        (|f| f.leaving_since(60), &["C still has the helper h (sidecar/s, revision 1)"]),
+        (|f| f.leaving_since(60), &["C still has the container h (sidecar/s, revision 1)"]),
         (|f| _ = f.overlap().cpu(700), &["R cpu 700m in use, and its pods request 800m"]),
         (
             |f| f.overlap().cpu(700).version(1).overlaps = false,
