@@ -3,6 +3,8 @@
 //!
 //! Each crate is on a floor and may depend only on crates of lower floors. This includes dev- and build-dependencies.
 
+mod docs;
+
 use serde_json::Value;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;

@@ -5,9 +5,9 @@ use crate::workspace::{Crate, Target, group_of};
 use std::collections::BTreeSet;
 
 /// The tests of whole clusters that concern a file. Each row has the beginning of a path, and modules or programs of
-/// the crate `tests`. The longest beginning that fits counts.
+/// the crate `tests`. The longest beginning that fits counts. A page of the docs needs no row, because `readers` finds
+/// the tests that run its commands.
 const CLUSTER_TESTS: &[(&str, &str)] = &[
-    ("README.md", "manual"),
     ("apiserver/", "recovery replicas shutdown workloads"),
     ("apiserver/auth/", "logins secrets"),
     ("apiserver/binding/", "gangs_and_preemption schedulers"),
@@ -26,6 +26,7 @@ const CLUSTER_TESTS: &[(&str, &str)] = &[
     ("apiserver/nodes/", "lost_nodes recovery storage"),
     ("apiserver/outbound/", "kubectl"),
     ("apiserver/pki/", "logins secrets"),
+    ("apiserver/problems/", "check kubectl releases"),
     ("apiserver/spdy/", "kubectl"),
     ("apiserver/storage/", "recovery secrets secure_etcd upgrade"),
     ("apiserver/tunnels/", "access replicas"),
@@ -34,9 +35,6 @@ const CLUSTER_TESTS: &[(&str, &str)] = &[
     ("deploy/examples/", "examples"),
     ("deploy/package/", "install"),
     ("deploy/systemd/", "install"),
-    ("docs/", "manual"),
-    ("docs/guides/install.md", "install"),
-    ("docs/guides/operator-tests.md", "no_nodes"),
     ("libs/backup/", "claim_data upgrade"),
     ("libs/clock/", "clocks"),
     ("libs/cluster-images/", "cluster_images"),
@@ -79,7 +77,7 @@ const CLUSTER_TESTS: &[(&str, &str)] = &[
     ("tests/tests/support/", "secrets store upgrade"),
 ];
 
-/// The module that checks the layout of the sources. Any change concerns it.
+/// The module that checks the layout of the sources, and the links of the docs. Any change concerns it.
 const FLOORS: &str = "floors";
 /// Files that concern every crate.
 const SETTINGS: &[&str] =
@@ -183,11 +181,14 @@ mod tests {
         );
         assert_eq!(chosen("tests/tests/sleep/stop.rs"), "tests; tests; floors sleep");
         assert_eq!(chosen("tests/operator/operator.rs"), "tests/operator; tests tests/operator; floors operator");
-        assert_eq!(chosen("docs/guides/install.md"), "tests; tests; floors install");
-        assert_eq!(chosen("docs/guides/access.md"), "tests; tests; floors logins manual");
+        // With a page's whole path here, this file would count as a reader of the page.
+        let page = |name: &str| chosen(&format!("docs/{name}.md"));
+        assert_eq!(page("guides/upgrade"), "tests; tests; floors install");
+        assert_eq!(page("guides/access"), "tests; tests; floors logins");
+        assert_eq!(page("design/store"), "; ; floors");
+        assert!(page("reference/kubernetes-differences").contains("libs/kube-schema proto; "));
         assert!(chosen("tests/testdata/logins.md").ends_with("; floors logins"));
         assert!(chosen("tests/testdata/kubeconfigs.sh").contains(" logins"));
-        assert!(chosen("docs/reference/kubernetes-differences.md").starts_with("proto; proto; "));
         for setting in ["Cargo.toml", "Cargo.lock"] {
             assert_eq!(Concerns::of(&[setting.to_owned()], &crates).crates.len(), crates.len());
         }
