@@ -1,4 +1,5 @@
-# A pod that moves to another node when its own is lost, and never runs twice. docs/guides/lost-nodes.md has the details.
+# A pod that moves to another node when its own is lost, and never runs twice. docs/guides/lost-nodes.md has the
+# details.
 #
 #   minictl apply -f deploy/examples/move.yaml
 #   minictl get pods -o wide       # then switch off the pod's node, or pull its cable

@@ -1,4 +1,5 @@
-# A Gateway and a route for the example shop. docs/guides/gateway-api.md has the steps, and the definitions that must come first.
+# A Gateway and a route for the example shop. docs/guides/gateway-api.md has the steps, and the definitions that must
+# come first.
 apiVersion: gateway.networking.k8s.io/v1
 kind: Gateway
 metadata:

@@ -12,8 +12,8 @@ use tempfile::TempDir;
 
 const MANUAL: &str = include_str!("../../docs/guides/access.md");
 
-/// An API server with the audit policy from docs/guides/access.md, and a home directory in which minictl is configured to log
-/// in as the administrator.
+/// An API server with the audit policy from docs/guides/access.md, and a home directory in which minictl is configured
+/// to log in as the administrator.
 struct Site {
     server: Child,
     home: TempDir,

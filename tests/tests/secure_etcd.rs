@@ -1,4 +1,5 @@
-//! API servers on an etcd that demands TLS and a login, with the real programs and the commands of docs/guides/api-servers.md.
+//! API servers on an etcd that demands TLS and a login, with the real programs and the commands of
+//! docs/guides/api-servers.md.
 
 use std::fs::{self, File};
 use std::process::{Child, Command};

@@ -1,4 +1,5 @@
-//! `cargo xtask chaos`: runs the chaos tests of `tests/tests/chaos` with seeds. `docs/development/chaos.md` describes them.
+//! `cargo xtask chaos`: runs the chaos tests of `tests/tests/chaos` with seeds. `docs/development/chaos.md` describes
+//! them.
 
 use crate::programs::{self, Program};
 use crate::{images, run, setup, vm};
@@ -152,7 +153,7 @@ fn read_results(text: &str) -> Results {
     text.lines().filter_map(result).collect()
 }
 
-/// The results as a table for `docs/development/testing.md`. Faults with the same results share a row.
+/// The results as a table in Markdown. Faults with the same results share a row.
 fn table(results: &Results) -> String {
     let mut by_fault: BTreeMap<&str, [Vec<String>; 2]> = BTreeMap::new();
     for ((fault, seed), has_passed) in results {

@@ -53,7 +53,8 @@ pub fn install() -> Result<PathBuf, String> {
     Ok(root.join("bin"))
 }
 
-/// Runs the kubectl tests with the programs of `PACKAGES`. Then prints the table "What is tested" of `docs/guides/kubectl.md`.
+/// Runs the kubectl tests with the programs of `PACKAGES`. Then prints the table "What is tested" of
+/// `docs/guides/kubectl.md`.
 ///
 /// # Errors
 /// As [`install`], and when a test fails.

@@ -50,7 +50,8 @@ usage: cargo xtask COMMAND
   install-test            build the last commit with `cargo install`, and run pods with it on a clean Debian
   judge                   run kubectl 1.33, helm and Kubernetes' controllers against a cluster, and compare with a real API server
   conformance --programs DIR [--focus REGEX] [--skip REGEX] [--label-filter QUERY] [--bin-dir DIR]
-                         run Kubernetes' conformance suite from DIR against two new clusters (docs/development/conformance.md)
+                         run Kubernetes' conformance suite from DIR against two new clusters
+                         (docs/development/conformance.md)
   picture                 make docs/page.png: `minictl ui` for a real cluster with the examples and one problem
   setup                   install the Debian packages that are missing
   images                  build target/images/*.oci.tar from Debian's packages, those of the example tomcat-war too

@@ -59,8 +59,8 @@ pub const DEBOOTSTRAP: &[Need] = &[
 ];
 
 /// Packages whose daemons Debian starts after installation and at each boot, with their systemd units. The tests start
-/// their own daemons. Debian's daemons would occupy ports that a user needs, such as 2379, which docs/guides/store.md uses for
-/// the API server's store.
+/// their own daemons. Debian's daemons would occupy ports that a user needs, such as 2379, which docs/guides/store.md
+/// uses for the API server's store.
 const DAEMONS: &[(&str, &str)] = &[
     ("haproxy", "haproxy"),
     ("knot", "knot"),

@@ -28,7 +28,7 @@ pub struct Sim {
 fn after_help() -> String {
     let lines: Vec<String> = strategy::ALL.iter().map(|(name, what, _)| format!("  {name:<16} {what}")).collect();
     format!(
-        "Strategies:\n{}\n\nThe page docs/reference/scheduling-strategies.md shows and explains the plots of `sim all`.",
+        "Strategies:\n{}\n\ndocs/reference/scheduling-strategies.md shows and explains the plots of `sim all`.",
         lines.join("\n")
     )
 }

@@ -1,5 +1,6 @@
-//! Runs the commands of docs/guides/first-hour.md, and checks what their comments promise. The blocks of the form `console`
-//! install machines, which tests/tests/install does. Here the machines `b` and `c` are cordoned until their section.
+//! Runs the commands of docs/guides/first-hour.md, and checks what their comments promise. The blocks of the form
+//! `console` install machines, which tests/tests/install does. Here the machines `b` and `c` are cordoned until their
+//! section.
 
 use minictl::local::{NodeOptions, Options};
 use minipod_tests::cluster::{Cluster, bin_dir, example};

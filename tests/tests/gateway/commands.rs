@@ -1,6 +1,6 @@
-//! Runs the commands of docs/guides/ingress.md, and then breaks one part after the other for `minictl why`. The blocks of the
-//! form `console` need public names, or another controller. All names here end in `.localhost`, so nothing asks a DNS
-//! server.
+//! Runs the commands of docs/guides/ingress.md, and then breaks one part after the other for `minictl why`. The blocks
+//! of the form `console` need public names, or another controller. All names here end in `.localhost`, so nothing asks
+//! a DNS server.
 
 use minipod_tests::cluster::{Cluster, bin_dir};
 use minipod_tests::wait;

@@ -1,4 +1,5 @@
-//! `backup recover` of docs/guides/restore.md. A fresh machine takes the name of a dead one, and a second one has survived.
+//! `backup recover` of docs/guides/restore.md. A fresh machine takes the name of a dead one, and a second one has
+//! survived.
 
 use std::fs;
 

@@ -1,4 +1,5 @@
-//! `cargo xtask test`: builds what the chosen tests need, and runs them in one queue. `docs/development/testing.md` describes it.
+//! `cargo xtask test`: builds what the chosen tests need, and runs them in one queue. `docs/development/testing.md`
+//! describes it.
 //!
 //! | file | what it does |
 //! |---|---|
