@@ -109,9 +109,11 @@ async fn a_problem_is_told_once_beside_bad_receivers_and_across_a_restart() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_heartbeat_needs_no_write_and_a_lost_store_is_told() {
     let mut etcd = Etcd::start();
-    let mut hasty = config(&etcd);
+    let (mut hasty, dir) = (config(&etcd), tempfile::tempdir().expect("a directory"));
     hasten(&mut hasty);
-    let server = Server::start(hasty).await;
+    hasty.pki.dir = dir.path().to_owned();
+    let server = Server::start(hasty.clone()).await;
+    server.pki.wait().await;
     let (chat, alive) = (AlarmReceiver::start().await, AlarmReceiver::start().await);
     add_target(&server, "chat", &chat, webhook()).await;
     add_target(&server, "alive", &alive, json!({"format": "Heartbeat", "heartbeatSeconds": 1})).await;
@@ -127,6 +129,9 @@ async fn a_heartbeat_needs_no_write_and_a_lost_store_is_told() {
     chat.until_news("StoreDown", false).await;
     assert!(alive.requests().len() <= calls + 1, "only a call that was under way may arrive");
     etcd.run();
+    // The next process must send the end.
+    server.stop().await;
+    let _server = Server::start(hasty).await;
     chat.until_news("StoreDown", true).await;
     assert_eq!(news_in(&chat.requests()).iter().filter(|news| news.kind == "StoreDown").count(), 2);
     assert!(alive.requests().len() > calls + 1);

@@ -63,9 +63,10 @@ async fn a_target_is_stored_only_after_it_has_taken_the_test() {
     let same = stored(&fake, "phone").expect("the target");
     assert!(same.metadata.uid == first.metadata.uid && !same.spec.with_logs, "the receiver keeps its record");
     assert_eq!((secret(&fake), fake.alarm_tests().len()), (Some(format!("url={URL}")), 4));
-    let deletions = fake.calls("delete");
+    assert_eq!(fake.calls("patch"), 0);
     ok(&minictl(&fake, &["alarms", "add", "phone", OTHER_URL]).await);
-    assert_eq!((secret(&fake), fake.calls("delete")), (Some(format!("url={OTHER_URL}")), deletions + 1));
+    assert_eq!((secret(&fake), fake.calls("patch")), (Some(format!("url={OTHER_URL}")), 1), "the record is cleared");
+    assert_eq!(fake.calls("delete"), 0, "the cluster is never without its target");
 
     assert_eq!(ok(&minictl(&fake, &["alarms", "remove", "phone"]).await), "alarmtarget/phone deleted\n");
     assert_eq!((stored(&fake, "phone"), secret(&fake)), (None, None));

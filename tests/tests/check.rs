@@ -9,6 +9,7 @@ use minictl::local::{LocalCluster, NodeOptions, Options, Store};
 use minipod_clock::SHIFTS_VARIABLE;
 use minipod_proto::Resource;
 use minipod_proto::v1::Pod;
+use minipod_tests::alarm_receiver::AlarmReceiver;
 use minipod_tests::cluster::{Cluster, bin_dir, example, pod, text};
 use minipod_tests::{kernel, wait};
 
@@ -101,6 +102,26 @@ async fn a_wrong_clock_and_a_stopped_server_are_warnings() {
     until_only_problem(&cluster, Some("2 of 3 members are left")).await;
     cluster.local.restart("apiserver-2").expect("started again");
     until_only_problem(&cluster, None).await;
+}
+
+#[tokio::test]
+async fn an_alarm_has_the_log_of_a_container_only_on_request() {
+    let cluster = Cluster::start(&[("a", "1Gi")]).await;
+    let container = format!("{{name: app, {IMAGE}, command: [sh, -c, 'echo last words; exit 3']}}");
+    let spec = format!("{{backoffLimit: 0, template: {{spec: {{restartPolicy: Never, containers: [{container}]}}}}}}");
+    cluster.create_all(&format!("{{apiVersion: batch/v1, kind: Job, metadata: {{name: import}}, spec: {spec}}}")).await;
+    cluster.until_said(&["problems"], "JobFailed").await;
+    for (name, flags, log) in [("plain", &[][..], None), ("logs", &["--with-logs"], Some("last words"))] {
+        let receiver = AlarmReceiver::start().await;
+        let add = ["alarms", "add", name, &receiver.url(), "--format=alertmanager", "--group-wait=1s", "--no-test"];
+        let added = cluster.minictl(&[&add[..], flags].concat());
+        assert!(added.status.success(), "{}", text(&added.stderr));
+        receiver.until_news("JobFailed", false).await;
+        let body = receiver.requests().remove(0).body;
+        let json: serde_json::Value = serde_json::from_str(&body).expect("JSON");
+        assert_eq!(json["alerts"][0]["annotations"]["log"].as_str(), log, "{body}");
+        assert_eq!(body.contains("last words"), log.is_some(), "{body}");
+    }
 }
 
 #[tokio::test]

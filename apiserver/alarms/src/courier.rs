@@ -3,7 +3,7 @@
 //! Only the target's *sender* stores alarms and sends them. It stores a message's alarms before it sends the message,
 //! and marks them as announced afterwards. So a new sender loses no message, and repeats at most one.
 //!
-//! A server without its store cannot know whether it is the sender. It tells only that it has no store, from memory.
+//! A server without its store cannot know whether it is the sender. It tells only that it has no store.
 
 use std::time::Duration;
 
@@ -148,6 +148,18 @@ impl Courier {
         courier
     }
 
+    /// Goes on with the [alarm about the store](Courier::outage) that an earlier process of this server has left.
+    #[must_use]
+    pub fn with_outage(self, alarms: Vec<Alarm>) -> Courier {
+        Courier { outage: AlarmBook::new(alarms), ..self }
+    }
+
+    /// The alarm about this server's store, until the receiver has heard of its end. Keep it outside of the store.
+    #[must_use]
+    pub fn outage(&self) -> &[Alarm] {
+        &self.outage.alarms
+    }
+
     /// Whether this server may write over a stored status. If the status names this server, the memory is newer.
     #[must_use]
     pub fn may_replace(&self, status: &AlarmTargetStatus) -> bool {
@@ -241,6 +253,7 @@ impl Courier {
             self.defers_until = now.running + self.grace;
         }
         if self.heartbeat().is_some() || !sight.target.spec.namespaces.is_empty() {
+            self.outage = AlarmBook::default();
             return None;
         }
         let has_begun = !self.outage.alarms.is_empty();
@@ -254,7 +267,7 @@ impl Courier {
                 }
             };
             Alarm {
-                id: self.id.clone(),
+                id: STORE_DOWN.to_owned(),
                 kind: STORE_DOWN.to_owned(),
                 severity: CRITICAL.to_owned(),
                 object: format!("apiserver/{}", self.address),

@@ -9,15 +9,16 @@ use reqwest::{
 };
 use rustls::{ClientConfig, RootCertStore};
 
-use crate::machine_roots;
+use crate::settings::read_machine_roots;
 pub use crate::settings::roots;
 
 pub(crate) const REQUEST_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// The authorities of this machine, and those of a PEM text.
+/// The authorities of this machine, and those of a PEM text. Each call reads the machine's files. So an idle server
+/// keeps none of them, and an authority that was just installed counts without a restart.
 #[must_use]
 pub fn machine_roots_with(pem: &str) -> RootCertStore {
-    let mut authorities = machine_roots().clone();
+    let mut authorities = read_machine_roots();
     authorities.extend(roots(pem).into_iter().flat_map(|own| own.roots));
     authorities
 }

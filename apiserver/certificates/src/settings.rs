@@ -259,12 +259,14 @@ impl Settings {
 /// The authorities that this machine trusts. They are read once.
 #[must_use]
 pub fn machine_roots() -> &'static RootCertStore {
-    static ROOTS: LazyLock<RootCertStore> = LazyLock::new(|| {
-        let mut roots = RootCertStore::empty();
-        roots.add_parsable_certificates(rustls_native_certs::load_native_certs().certs);
-        roots
-    });
+    static ROOTS: LazyLock<RootCertStore> = LazyLock::new(read_machine_roots);
     &ROOTS
+}
+
+pub(crate) fn read_machine_roots() -> RootCertStore {
+    let mut roots = RootCertStore::empty();
+    roots.add_parsable_certificates(rustls_native_certs::load_native_certs().certs);
+    roots
 }
 
 /// The authorities in a PEM text; `None` if it has none, or an invalid one.

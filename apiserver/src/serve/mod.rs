@@ -216,6 +216,7 @@ async fn start_parts(config: Config, shutdown: Shutdown) -> Result<Running, Star
     let scheduler_link = watch::Sender::default();
     let problems = ProblemFinder::new(ProblemSources {
         cache: Arc::clone(&registry.cache),
+        sessions: Arc::clone(&sessions),
         data: data_facts.subscribe(),
         scheduler: scheduler_link.subscribe(),
         patience: config.problem_patience,
@@ -428,8 +429,8 @@ impl Parts {
         tasks::spawn(tasks::health::run(reporter, cache()), shutdown);
         tasks::spawn(Arc::clone(&self.problems).run(), shutdown);
         let (tunnels, problems) = (Arc::clone(&self.tunnels), Arc::clone(&self.problems));
-        let alarms =
-            AlarmsTask { registry: registry(), tunnels, problems, identity: sessions().identity().clone(), grace };
+        let (identity, dir) = (sessions().identity().clone(), config.pki.dir.clone());
+        let alarms = AlarmsTask { registry: registry(), tunnels, problems, identity, grace, dir };
         tasks::spawn(Arc::new(alarms).run(), shutdown);
         tasks::spawn(tasks::memory::run(cache()), shutdown);
         if let Some(schedule) = config.snapshots.clone() {

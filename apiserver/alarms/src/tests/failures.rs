@@ -98,6 +98,29 @@ fn a_server_without_its_store_tells_that_itself() {
 }
 
 #[test]
+fn a_server_that_restarts_to_get_its_store_back_tells_the_end() {
+    for (refusal, begun, ended) in [(None, &["+server1"][..], "-server1"), (refusal(0), &[], "±server1")] {
+        let mut world = World::new(1);
+        world.run(20);
+        (world.servers[0].is_cut_off, world.refusal) = (true, refusal);
+        assert_eq!(world.run(600), begun);
+        world.restart(0);
+        assert_eq!(world.run(65), SILENCE);
+        world.refusal = None;
+        assert_eq!(world.run(600), [ended]);
+        assert!(world.servers[0].courier.outage().is_empty());
+    }
+}
+
+#[test]
+fn a_cleared_status_makes_a_new_receiver_hear_of_the_open_problems() {
+    let mut world = World::new(3);
+    assert_eq!(world.have(&[problem("NodeLost", "a")], 20), ["+a"]);
+    world.target.status = Default::default();
+    assert_eq!(world.run(600), ["+a"]);
+}
+
+#[test]
 fn a_sender_that_is_cut_off_leaves_the_problems_to_the_others() {
     let mut world = World::new(3);
     world.run(20);

@@ -161,7 +161,8 @@ impl World {
     }
 
     fn restart(&mut self, index: usize) {
-        self.servers[index] = self.new_server();
+        let (outage, new) = (self.servers[index].courier.outage().to_vec(), self.new_server());
+        self.servers[index] = Server { courier: new.courier.with_outage(outage), ..new };
     }
 
     /// Sets the problems, and lets time pass. Returns the news of each message of that time.

@@ -2,10 +2,11 @@
 //!
 //! Each AlarmTarget has a task of its own, so a receiver that hangs delays no other one.
 
+mod outage_file;
 mod service;
 mod worker;
 
-use std::{collections::HashSet, sync::Arc, time::Duration};
+use std::{collections::HashSet, path::PathBuf, sync::Arc, time::Duration};
 
 use minipod_apiserver_alarms::Receiver;
 use minipod_apiserver_cache::Cache;
@@ -25,6 +26,8 @@ pub(crate) struct AlarmsTask {
     pub identity: Identity,
     /// Another server takes over a target when its sender has been silent for this long.
     pub grace: Duration,
+    /// A directory that this server has with any kind of store; empty if it has none.
+    pub dir: PathBuf,
 }
 
 impl AlarmsTask {

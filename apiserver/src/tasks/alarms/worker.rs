@@ -19,7 +19,7 @@ use minipod_proto::{
 };
 use tokio::sync::watch;
 
-use super::{AlarmsTask, read_receiver};
+use super::{AlarmsTask, outage_file::OutageFile, read_receiver};
 use crate::{
     problems::{FoundProblems, in_namespace},
     tasks::writes::write_unless_changed,
@@ -79,6 +79,7 @@ pub(super) async fn run(task: Arc<AlarmsTask>, name: String, uid: String, mut ta
     // The address of the plain port is loopback on every server.
     let address = if identity.secure.is_empty() { &identity.address } else { &identity.secure };
     let (mut view, mut kept_courier, mut logged) = (TargetView::default(), None, String::new());
+    let mut outage = OutageFile::read(&task.dir, &uid).await;
     while let Some(entry) = cache.get(Kind::AlarmTarget, &name).filter(|entry| entry.object.meta().uid == uid) {
         if entry.revision != view.revision && view.set_target(&task, &entry.object, entry.revision).is_none() {
             tracing::warn!(alarmtarget = name, "this API server cannot read the target, and sends nothing to it");
@@ -87,7 +88,10 @@ pub(super) async fn run(task: Arc<AlarmsTask>, name: String, uid: String, mut ta
         }
         view.follow_list();
         let target = &view.target;
-        let courier = kept_courier.get_or_insert_with(|| Courier::new(&identity.id, address, *grace, target, now()));
+        let courier = kept_courier.get_or_insert_with(|| {
+            Courier::new(&identity.id, address, *grace, target, now()).with_outage(outage.alarms.clone())
+        });
+        outage.keep(courier.outage()).await;
         let receiver = read_receiver(cache, &target.spec.secret_name);
         let summaries = cache.replicas();
         let age_of = |id: &str| summaries.get(id).map(|seen| seen.at.elapsed());
@@ -120,6 +124,7 @@ pub(super) async fn run(task: Arc<AlarmsTask>, name: String, uid: String, mut ta
             (CourierStep::Send(_), Err(_)) => {}
         }
     }
+    outage.keep(&[]).await;
 }
 
 async fn save(registry: &Registry, target: &AlarmTarget, status: &AlarmTargetStatus, courier: &Courier) -> SaveOutcome {

@@ -210,7 +210,7 @@ pub(super) async fn run(connection: &Connection, options: &AddAlarmArgs) -> Resu
     let mut meta = before.map_or_else(|| named("", name), |target| target.metadata.clone());
     // The API server may write the status at any moment.
     meta.resource_version.clear();
-    let mut object = new_object(Kind::AlarmTarget, &meta, &spec);
+    let object = new_object(Kind::AlarmTarget, &meta, &spec);
     write(connection, object.clone(), before.is_some(), true).await?;
     let request = AlarmTestRequest { name: name.clone(), target: Some(object.clone()), secret: secret.clone() };
     let answer = if options.no_test { None } else { Some(test(connection, &request).await?) };
@@ -220,17 +220,15 @@ pub(super) async fn run(connection: &Connection, options: &AddAlarmArgs) -> Resu
     let stored = stored.and_then(|object| Secret::try_from(object).ok());
     let has_same_url =
         stored.as_ref().and_then(|stored| stored.data.get(URL_KEY)).is_some_and(|old| *old == url.as_bytes());
-    let is_updated = has_same_url && before.is_some_and(|old| old.spec.format == spec.format);
-    if let Some(old) = before.filter(|_| !is_updated) {
-        // Another receiver has heard of nothing, so it needs a target without a record.
-        operations::delete(connection, Kind::AlarmTarget, &old.metadata).await?;
-        object = new_object(Kind::AlarmTarget, &named("", name), &spec);
+    if before.is_some_and(|old| !has_same_url || old.spec.format != spec.format) {
+        // Another receiver has heard of nothing. The target stays, so that a failure below cannot silence the alarms.
+        connection.client.patch_status(Kind::AlarmTarget, "", name, r#"{"status":null}"#).await?;
     }
     let has_secret = stored.is_some();
     let mut new = stored.unwrap_or_else(|| Secret { metadata: Some(secret_meta), ..Secret::default() });
     new.data = secret.into_iter().map(|(key, value)| (key, value.into())).collect();
     write(connection, new.into(), has_secret, false).await?;
-    write(connection, object, is_updated, false).await?;
+    write(connection, object, before.is_some(), false).await?;
 
     let verb = if before.is_some() { "configured" } else { "created" };
     let is_heartbeat = spec.format == AlarmFormat::Heartbeat;

@@ -71,6 +71,14 @@ async fn targets(connection: &Connection) -> Result<Vec<AlarmTarget>, CliError> 
     Ok(listed.items.iter().filter_map(AlarmTarget::read).collect())
 }
 
+/// Names the targets of a recovered cluster, because the cluster may be a copy for practice.
+pub(super) async fn warn_of_recovered_targets(connection: &Connection) {
+    for AlarmTarget { metadata, .. } in targets(connection).await.unwrap_or_default() {
+        let name = &metadata.name;
+        print_warning!("alarmtarget/{name} is in use again; if you only practise: minictl alarms remove {name}");
+    }
+}
+
 fn find<'a>(all: &'a [AlarmTarget], name: &str) -> Result<&'a AlarmTarget, CliError> {
     add::check_name(name)?;
     all.iter().find(|target| target.metadata.name == name).ok_or_else(|| {

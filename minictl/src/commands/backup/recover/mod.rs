@@ -18,7 +18,7 @@ use super::restore::objects::Tally;
 use super::restore::{CommonRestoreArgs, RestoreRun, workloads};
 use super::{destination, place};
 use crate::commands::join::{self, MachineArgs};
-use crate::commands::{init, network};
+use crate::commands::{alarms, init, network};
 use crate::connection::{self, Connection, ConnectionArgs};
 use crate::console::{confirm, print_escaped, print_progress, print_stderr};
 use crate::error::CliError;
@@ -90,6 +90,7 @@ pub async fn run(options: &RecoverArgs) -> Result<(), CliError> {
         journal.reach(RecoveryStage::Joined)?;
     }
     network::warn_if_plain(&connection.client).await;
+    alarms::warn_of_recovered_targets(connection).await;
     let destination = point_destination(connection, options, &journal.own_node, &password).await?;
     // Pods without claims can start now. The restore below tries again with all machines, and reports the failures.
     RestoreRun::new(connection, &destination, &options.common).images().await;

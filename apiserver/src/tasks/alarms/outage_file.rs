@@ -1,0 +1,45 @@
+//! Keeps the alarm about this server's store in a file, because the store cannot take it.
+//!
+//! An administrator often restarts the server to bring its store back. The next process then still sends the end.
+
+use std::{
+    path::{Path, PathBuf},
+    time::Duration,
+};
+
+use minipod_proto::alarms::Alarm;
+use tokio::{fs, time::timeout};
+
+/// The disk may be the reason why the store is gone, and the message must not wait for it.
+const PATIENCE: Duration = Duration::from_secs(1);
+
+/// The file of one target. It exists only until the receiver has heard of the end.
+pub(super) struct OutageFile {
+    path: Option<PathBuf>,
+    pub alarms: Vec<Alarm>,
+}
+
+impl OutageFile {
+    /// `dir` is empty if the server has no directory. A damaged file counts as missing.
+    pub async fn read(dir: &Path, target_uid: &str) -> OutageFile {
+        if dir.as_os_str().is_empty() {
+            return OutageFile { path: None, alarms: Vec::new() };
+        }
+        let path = dir.join(format!("store-alarm-{target_uid}.json"));
+        let alarms = fs::read(&path).await.ok().and_then(|bytes| serde_json::from_slice(&bytes).ok());
+        OutageFile { path: Some(path), alarms: alarms.unwrap_or_default() }
+    }
+
+    /// Touches the disk only after a change.
+    pub async fn keep(&mut self, alarms: &[Alarm]) {
+        let Some(path) = self.path.as_ref().filter(|_| self.alarms != alarms) else { return };
+        self.alarms = alarms.to_vec();
+        let written = match alarms {
+            [] => timeout(PATIENCE, fs::remove_file(path)).await,
+            _ => timeout(PATIENCE, fs::write(path, serde_json::json!(alarms).to_string())).await,
+        };
+        if let Ok(Err(error)) = written {
+            tracing::debug!(path = %path.display(), %error, "the alarm about the store is only in memory");
+        }
+    }
+}
