@@ -98,3 +98,22 @@ async fn a_watch_of_problems_tells_of_an_outage_and_goes_on() {
     });
     tokio::time::timeout(PATIENCE, follow).await.expect("the changes come in time").expect("the lines are right");
 }
+
+/// The tests of the rules compare each problem's command with these files.
+#[test]
+fn the_commands_that_problems_suggest_are_understood() {
+    let stories = [
+        include_str!("../../apiserver/problems/testdata/nodes.txt"),
+        include_str!("../../apiserver/problems/testdata/pods.txt"),
+        include_str!("../../apiserver/problems/testdata/workloads.txt"),
+    ];
+    let expected = stories.iter().flat_map(|text| text.lines()).flat_map(|line| line.split(" // "));
+    let commands: Vec<&str> = expected.filter_map(|problem| Some(problem.split_once("> minictl ")?.1)).collect();
+    assert!(commands.len() > 10, "{commands:?}");
+    let mut parser = minictl::cli::command();
+    for line in commands {
+        let words = line.split(' ').map(|word| word.trim_matches('\''));
+        let parsed = parser.try_get_matches_from_mut(["minictl"].into_iter().chain(words));
+        assert!(parsed.is_ok(), "{line}: {parsed:?}");
+    }
+}

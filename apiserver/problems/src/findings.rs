@@ -59,6 +59,8 @@ pub(crate) enum Relation {
 pub(crate) struct Finding {
     pub problem: Problem,
     pub since: Option<Time>,
+    /// The start of a wider state, which stands in for a missing `since` at a tracker's first look.
+    pub likely_since: Option<Time>,
     pub relation: Relation,
 }
 
@@ -71,7 +73,7 @@ impl Finding {
             _ => Relation::Apart,
         };
         let command = object.command("why");
-        Finding { problem: Problem::new(kind, object, cause, command), since, relation }
+        Finding { problem: Problem::new(kind, object, cause, command), since, likely_since: None, relation }
     }
 
     pub fn of_refusal(workload: ProblemObject, why: &str, since: Option<Time>) -> Finding {
@@ -190,9 +192,10 @@ fn of_service(stored: &StoredDocument, subject: &ProblemObject) -> Option<Findin
     }
     let is_paused = stored.object.content::<Deployment>().is_some_and(|deployment| deployment.spec.paused);
     let cause = format!("it wants {}, and none is ready", counted(usize::try_from(counts.wanted).unwrap_or(0), "pod"));
-    // No stored time is safe here: a Deployment is unavailable since the evening if its machine was off for the night.
-    (counts.is_down() && !sleep::rests(stored) && !is_paused)
-        .then(|| Finding::new(ProblemKind::NoReadyPod, subject.clone(), &cause, None))
+    (counts.is_down() && !sleep::rests(stored) && !is_paused).then(|| Finding {
+        likely_since: condition(stored, "Available", "False").and_then(|(_, since)| since),
+        ..Finding::new(ProblemKind::NoReadyPod, subject.clone(), &cause, None)
+    })
 }
 
 fn of_job(stored: &StoredDocument, subject: ProblemObject) -> Option<Finding> {
@@ -236,7 +239,11 @@ fn of_sidecar(object: &Object, subject: ProblemObject) -> Option<Finding> {
     let obstacles = obstacles.map(|reason| format!("{reason:?}"));
     let waiting = status.problems.iter().find(|problem| obstacles.contains(&problem.reason))?;
     let cause = format!("pod {} does not get revision {}: {}", waiting.pod, status.revision, waiting.message);
-    (status.phase == Phase::Progressing).then(|| Finding::new(ProblemKind::ReleaseStuck, subject, &cause, None))
+    let step_began = status.step_started_at.map(|time| Time::from_unix(time.seconds, 0));
+    let times = [status.find(status.revision).and_then(|revision| revision.created_at), changed("Ready"), step_began];
+    let likely_since = times.into_iter().flatten().max_by_key(Time::unix_ms);
+    let finding = Finding { likely_since, ..Finding::new(ProblemKind::ReleaseStuck, subject, &cause, None) };
+    (status.phase == Phase::Progressing).then_some(finding)
 }
 
 /// After its first colon, the failure of a Sidecar may quote a termination message or the output of a probe. Only an

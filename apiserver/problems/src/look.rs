@@ -62,6 +62,10 @@ pub(crate) struct Look<'a> {
     pub patience: Patience,
     /// Whether the tracker is so new that it may not have seen enough of a problem that another server has listed.
     pub is_newcomer: bool,
+    /// Whether this is the tracker's first look. It cannot know since when the states are there.
+    pub is_first: bool,
+    /// Whether a state is no problem only because the API server has just started, or its clock has jumped.
+    pub holds_back: bool,
     /// The sightings of the previous look.
     pub before: &'a BTreeMap<ProblemId, Sighting>,
     pub found: BTreeMap<ProblemId, Sighting>,
@@ -91,7 +95,8 @@ impl Look<'_> {
 
     /// As [`Look::report`], for a state that is no problem yet.
     pub fn wait(&mut self, id: ProblemId, since: Option<Time>) {
-        let is_dated = since.is_some_and(|time| !self.timers.is_ahead(time.unix_ms()));
+        let is_dated = since.is_some_and(|time| !self.timers.is_ahead(time.unix_ms()))
+            || self.before.get(&id).is_some_and(|earlier| earlier.delay == Delay::Young);
         let delay = if is_dated { Delay::Young } else { Delay::Undated };
         let sighting = Sighting { delay, ..self.unlisted(&id, self.since_ms(&id, since)) };
         if self.found.get(&id).is_none_or(|known| known.listed.is_none()) {
@@ -173,8 +178,13 @@ impl Look<'_> {
     /// Whether a state that began at `since_ms` has lasted for the time of its kind. If not, this asks for a new look.
     pub fn is_due(&mut self, kind: ProblemKind, since_ms: i64) -> bool {
         let settled_ms = self.timers.steady_since_ms + self.patience.ms(kind.lasts_s().min(SETTLE_S));
-        let due_ms = since_ms.saturating_add(self.patience.ms(kind.lasts_s())).max(settled_ms);
-        kind.lasts_s() == 0 || self.has_come_ms(due_ms)
+        if kind.lasts_s() == 0 {
+            return true;
+        }
+        let has_lasted = self.has_come_ms(since_ms.saturating_add(self.patience.ms(kind.lasts_s())));
+        let is_due = has_lasted && self.has_come_ms(settled_ms);
+        self.holds_back |= has_lasted && !is_due;
+        is_due
     }
 
     /// Whether this time has come. If not, this asks for a new look at that time.

@@ -32,8 +32,10 @@ pub struct ProblemReport {
     /// The undecided states that were there at the tracker's first look, and whose start no object has. They may have
     /// lasted for weeks.
     pub unproven: Vec<ProblemId>,
-    /// False for some minutes after the start of the API server or a jump of its clock. Problems may be missing then.
+    /// False for some minutes after the start of the API server or a jump of its clock. Stored states may be old then.
     pub is_settled: bool,
+    /// Whether the list lacks a state only because it is not settled.
+    pub holds_back: bool,
     /// The time at which the list may change although no object and no fact does.
     pub look_again_at: Option<Time>,
 }
@@ -112,14 +114,17 @@ impl ProblemTracker {
     /// Applies the rules.
     pub fn look(&mut self, view: &dyn ClusterView, facts: &ClusterFacts, timers: Timers) -> ProblemReport {
         let Suspects { pods, warnings, .. } = &mut self.suspects;
-        pods.retain(|_, pod| pod.refresh(timers));
+        let is_first = self.first_look_ms == i64::MAX;
+        pods.retain(|_, pod| pod.refresh(timers, is_first));
         warnings.forget_old(timers, |pod| pods.contains_key(&pod.key()));
         self.first_look_ms = self.first_look_ms.min(timers.now_ms);
 
         let (now, patience, before) = (Time::from_unix_ms(timers.now_ms), self.patience, &self.sightings);
         let newcomer_until_ms = self.first_look_ms + patience.ms(NEWCOMER_S);
         let (is_newcomer, found) = (timers.now_ms < newcomer_until_ms, BTreeMap::new());
-        let mut look = Look { view, facts, now, timers, patience, is_newcomer, before, found, next_ms: None };
+        let (holds_back, next_ms) = (false, None);
+        let mut look =
+            Look { view, facts, now, timers, patience, is_newcomer, is_first, holds_back, before, found, next_ms };
         cases::find(&self.suspects, view, &mut look);
         data::find(&mut look);
         look.linger();
@@ -127,7 +132,7 @@ impl ProblemTracker {
             look.has_come_ms(newcomer_until_ms);
         }
         let is_settled = look.has_come_ms(timers.steady_since_ms + patience.ms(SETTLE_S));
-        let look_again_at = look.next_ms.map(Time::from_unix_ms);
+        let (holds_back, look_again_at) = (look.holds_back, look.next_ms.map(Time::from_unix_ms));
         self.sightings = look.found;
 
         let mut problems: Vec<Problem> = self.sightings.values().filter_map(|found| found.listed.clone()).collect();
@@ -140,6 +145,7 @@ impl ProblemTracker {
             undecided: undecided.collect(),
             unproven: unproven.collect(),
             is_settled,
+            holds_back,
             look_again_at,
         }
     }

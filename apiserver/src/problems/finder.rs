@@ -122,6 +122,7 @@ mod tests {
     use minipod_apiserver_cache::Limits;
     use minipod_apiserver_grpc::explaining::SchedulerLink;
     use minipod_apiserver_problems::Patience;
+    use minipod_apiserver_tunnels::sessions::{Identity, Sessions};
     use minipod_component_base::metrics::Registry;
 
     use super::*;
@@ -131,7 +132,9 @@ mod tests {
         let (data, scheduler) = (watch::Sender::default(), watch::Sender::default());
         let cache = Cache::new(Limits::default(), &Registry::default());
         let (patience, data) = (Patience::USUAL, data.subscribe());
-        let finder = ProblemFinder::new(ProblemSources { cache, data, scheduler: scheduler.subscribe(), patience });
+        let sessions = Sessions::new(Identity::new(String::new(), String::new()), cache.clone(), &Registry::default());
+        let sources = ProblemSources { cache, sessions, data, scheduler: scheduler.subscribe(), patience };
+        let finder = ProblemFinder::new(sources);
         tokio::spawn(Arc::clone(&finder).run());
         tokio::task::yield_now().await;
         assert!(lock(&finder.survey).is_none(), "nobody has asked");

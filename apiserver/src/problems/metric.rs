@@ -38,7 +38,8 @@ fn render(found: &FoundProblems) -> String {
         page.gauge("minipod_problems", &labels, "The problems that `minictl problems` lists.").add(1);
     }
     let help = "1 if minipod_problems is complete and up to date.";
-    page.gauge("minipod_problems_certain", &[], help).set((found.is_certain() && found.unproven.is_empty()).into());
+    page.gauge("minipod_problems_certain", &[], help)
+        .set((found.doubts.is_empty() && found.unproven.is_empty()).into());
     page.render()
 }
 

@@ -52,7 +52,7 @@ impl ProblemsApi {
         }))
     }
 
-    /// Refuses a user who may list no pods, because an empty list would look like a healthy cluster.
+    /// Refuses a user who may list neither pods nor nodes, because an empty list would look like a healthy cluster.
     fn admit(&self, viewer: &Viewer) -> Result<(), Status> {
         let Viewer { user, namespace, .. } = *viewer;
         if user.node_name().is_some() {
@@ -60,7 +60,11 @@ impl ProblemsApi {
         }
         let mut namespaces =
             namespace.is_empty().then(|| self.finder.cache().all(Kind::Namespace)).into_iter().flatten();
-        if viewer.may_list(Kind::Pod, namespace) || namespaces.any(|entry| viewer.may_list(Kind::Pod, &entry.key)) {
+        let sees_nodes = namespace.is_empty() && viewer.may_list(Kind::Node, "");
+        if sees_nodes
+            || viewer.may_list(Kind::Pod, namespace)
+            || namespaces.any(|entry| viewer.may_list(Kind::Pod, &entry.key))
+        {
             return Ok(());
         }
         let place =

@@ -13,6 +13,7 @@ use minipod_apiserver_grpc::explaining::SchedulerLink;
 use minipod_apiserver_problems::{
     ClusterFacts, Patience, ProblemId, ProblemKind, ProblemReport, ProblemTracker, data::DataFacts,
 };
+use minipod_apiserver_tunnels::sessions::{SessionLocation, Sessions};
 use minipod_clock::Timers;
 use minipod_proto::{Kind, v1::Problem};
 use nix::time::{ClockId, clock_gettime};
@@ -26,6 +27,8 @@ const MAX_PAUSE: Duration = Duration::from_secs(60);
 const CLOCK_CHECK: Duration = Duration::from_secs(60);
 /// Nothing announces the return of the store either.
 const STORE_CHECK: Duration = Duration::from_secs(2);
+/// The first report of a node may change no object, so a survey that awaits one looks again after this time.
+const NODE_CHECK_MS: i64 = 500;
 
 /// The result of one look.
 #[derive(Debug, Default, PartialEq)]
@@ -39,23 +42,28 @@ pub struct FoundProblems {
     pub unproven: Vec<ProblemId>,
     /// The reasons why problems may be missing, or may have ended.
     pub doubts: Vec<String>,
+    /// See [`ProblemReport::is_settled`].
+    pub is_settled: bool,
 }
 
 impl FoundProblems {
-    /// Whether the list is complete and up to date.
+    /// Whether a problem that is neither listed nor undecided has ended. After a start, this takes longer than the
+    /// doubts, because the facts about the store and the other servers begin anew.
     #[must_use]
     pub fn is_certain(&self) -> bool {
-        self.doubts.is_empty()
+        self.doubts.is_empty() && self.is_settled
     }
 
-    fn of(report: &ProblemReport, inputs: &LookInputs) -> FoundProblems {
+    fn of(report: &ProblemReport, inputs: &LookInputs, awaits_node: bool) -> FoundProblems {
         let is_store_down = report.problems.iter().any(|problem| problem.id.kind == ProblemKind::StoreDown);
         let doubt = if !inputs.is_filled {
             Some("this API server has not read its store yet")
         } else if inputs.is_cut_off || is_store_down {
             Some("the store does not work, so this API server knows only the last state")
-        } else if !report.is_settled {
-            Some("this API server has just started, or its clock has jumped")
+        } else if awaits_node {
+            Some("this API server has just started, and a node has not reported yet")
+        } else if report.holds_back {
+            Some("this API server has just started or its clock has jumped, and it gives faults 3 minutes to end")
         } else {
             None
         };
@@ -65,16 +73,28 @@ impl FoundProblems {
         let mut undecided: Vec<String> = report.undecided.iter().map(ToString::to_string).collect();
         undecided.sort_unstable();
         let doubts = doubt.into_iter().map(str::to_owned).collect();
-        FoundProblems { problems, undecided, unproven: report.unproven.clone(), doubts }
+        FoundProblems { problems, undecided, unproven: report.unproven.clone(), doubts, is_settled: report.is_settled }
     }
 }
 
 /// The parts of the server that the rules read.
 pub struct ProblemSources {
     pub cache: Arc<Cache>,
+    pub sessions: Arc<Sessions>,
     pub data: watch::Receiver<Arc<DataFacts>>,
     pub scheduler: watch::Receiver<SchedulerLink>,
     pub patience: Patience,
+}
+
+impl ProblemSources {
+    /// Whether each node has had a session at some API server since this time.
+    fn has_heard_all_nodes(&self, since_ms: i64) -> bool {
+        self.cache.all(Kind::Node).iter().all(|node| {
+            let has_node = |names: &[String]| names.iter().any(|name| **name == *node.key);
+            self.sessions.locate(&node.key) == SessionLocation::Here
+                || self.cache.has_replica(|server| server.written_ms >= since_ms && has_node(&server.nodes))
+        })
+    }
 }
 
 /// While these stay equal, only the time changes the result of a look.
@@ -143,9 +163,11 @@ impl Survey {
             }
         }
         let report = tracker.look(cache, &inputs.facts(), timers);
-        let found = Arc::new(FoundProblems::of(&report, &inputs));
+        let awaits_node = !report.is_settled && !sources.has_heard_all_nodes(timers.steady_since_ms);
+        let found = Arc::new(FoundProblems::of(&report, &inputs, awaits_node));
         let pause = (thread_cpu_time().saturating_sub(cpu_before) * PAUSE_FACTOR).min(MAX_PAUSE);
-        let due_ms = report.look_again_at.map(|time| time.unix_ms());
+        let of_rules_ms = report.look_again_at.map(|time| time.unix_ms());
+        let due_ms = of_rules_ms.into_iter().chain(awaits_node.then_some(timers.now_ms + NODE_CHECK_MS)).min();
         Survey { tracker, noted_until: revision, inputs, due_ms, pause_ends: Instant::now() + pause, found }
     }
 

@@ -47,6 +47,19 @@ async fn create_pod(admin: &Client, (namespace, name): (&str, &str), node: &str,
 }
 
 #[tokio::test]
+async fn a_new_server_doubts_its_list_only_while_a_node_has_not_reported() {
+    let cluster = Cluster::with(|_| {}).await;
+    let client = Client::new(&patient(&format!("http://{}", cluster.server.address))).expect("a client");
+    until_listed(&client, "", &[]).await;
+    client.create(support::node("quiet", "4", "4Gi", "10")).await.expect("the node is created");
+    eventually("the list is in doubt", || async {
+        let doubts = client.problems("").await.expect("the problems").doubts.concat();
+        if doubts.contains("a node has not reported") { Ok(()) } else { Err(doubts) }
+    })
+    .await;
+}
+
+#[tokio::test]
 async fn two_servers_list_the_same_problem_until_it_ends() {
     let cluster = Cluster::with(hasten).await;
     let mut config = support::config(&cluster.etcd);
@@ -125,6 +138,10 @@ async fn a_team_learns_of_the_lost_node_of_its_pods_and_nothing_of_other_teams()
     assert!(of_ann.is_partial && !of_ann.lacks_alarm_target && !format!("{of_ann:?}").contains("bob"), "{of_ann:?}");
     until_listed(&secure.client("eve", ""), "", &[]).await;
     refused(secure.client("ann", "").problems("bob").await, "may not list pods in the namespace bob");
+    let rule = "rules: [{verbs: [list], apiGroups: [''], resources: [nodes]}]";
+    secure.add(object("ClusterRole", "name: machines", rule)).await;
+    secure.add(binding("", "janitor", "machines")).await;
+    assert!(until_listed(&secure.client("janitor", ""), "", &["NodeLost /gone"]).await.is_partial);
     secure.add(binding("", "system:node:gone", "view")).await;
     refused(secure.client("system:node:gone", NODES).problems("").await, "it is a node");
 

@@ -154,6 +154,10 @@ fn await_more(subject: &ProblemObject, case: &Case, is_explained: bool, look: &m
             false => look.wait(finding.problem.id.clone(), finding.since),
         }
     }
+    let may_be_loop = |found: &PodSymptom| matches!(found.symptom, Symptom::Fails(streak) if streak.may_be_older);
+    if !is_explained && case.symptoms.iter().any(may_be_loop) {
+        look.wait(id_of(subject, ProblemKind::PodCrashing), None);
+    }
     for kind in OF_PODS {
         let id = id_of(subject, kind);
         // A pod that has replaced a troubled one may need long until it shows the same trouble.

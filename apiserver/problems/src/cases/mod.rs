@@ -66,6 +66,9 @@ pub(crate) fn find<'a>(suspects: &'a Suspects, view: &'a dyn ClusterView, look: 
         if namespace.is_some_and(|namespace| namespace.meta().deletion_timestamp.is_some()) {
             continue;
         }
+        if look.is_first {
+            case.guess_starts(&subject, look);
+        }
         case.drop_old_runs(&subject, look);
         case.excuse_waits(&subject, &mut nodes, look);
         case.excuse_wake(&subject, &mut nodes, view);
@@ -166,6 +169,27 @@ impl<'a> Case<'a> {
     fn excuse(&mut self, symptom: Symptom<'a>) {
         self.excused.push(symptom);
         self.is_explained = true;
+    }
+
+    /// Dates the findings that have no stored start. Later looks need no guess, because they see a finding begin.
+    fn guess_starts(&mut self, subject: &ProblemObject, look: &Look) {
+        let waits = self.symptoms.iter().filter_map(|found| match found.symptom {
+            Symptom::Waits(wait) if !wait.has_failed => Some((wait.since_ms, found.earliest_ms)),
+            _ => None,
+        });
+        let (waits_since_ms, nodes_ready_ms): (Vec<i64>, Vec<i64>) = waits.unzip();
+        // A workload whose machines were off for the night gets its whole time again.
+        let earliest_ms = nodes_ready_ms.into_iter().fold(look.timers.steady_since_ms, i64::max);
+        for finding in self.findings.iter_mut().filter(|finding| finding.since.is_none()) {
+            let young_from_ms = look.timers.now_ms - look.patience.ms(finding.problem.id.kind.lasts_s());
+            let created_lately_ms = || {
+                let created_ms = subject.get(look.view)?.meta().creation_timestamp?.unix_ms();
+                (created_ms > young_from_ms).then_some(created_ms)
+            };
+            let of_status_ms = finding.likely_since.map(|time| time.unix_ms());
+            let guess_ms = of_status_ms.or(waits_since_ms.iter().copied().min()).or_else(created_lately_ms);
+            finding.since = guess_ms.map(|guess_ms| Time::from_unix_ms(guess_ms.max(earliest_ms)));
+        }
     }
 
     /// Of the failed runs of a CronJob, only the newest counts, and only until a later run succeeds.

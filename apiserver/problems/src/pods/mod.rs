@@ -81,7 +81,10 @@ impl SuspectPod {
     }
 
     /// Replaces times that cannot be used, and drops the streaks that are over. Returns whether symptoms are left.
-    pub fn refresh(&mut self, timers: Timers) -> bool {
+    pub fn refresh(&mut self, timers: Timers, is_first_look: bool) -> bool {
+        if is_first_look {
+            self.streaks.iter_mut().for_each(|streak| streak.guess_past(self.created_ms));
+        }
         if let Some(wait) = &mut self.wait {
             wait.refresh(timers);
         }

@@ -21,6 +21,10 @@ const DELAY_MS: (i64, i64) = (10_000, 300_000);
 const LOOP_FAILURES: i64 = 3;
 /// The same in a Job. It is above the default `backoffLimit`, so that such a Job has only the problem `JobFailed`.
 const JOB_LOOP_FAILURES: i64 = 8;
+/// The fewest failures in the life of a container from which a new tracker concludes anything.
+const MANY_FAILURES: i64 = 10;
+/// The failures in a row that come before a node's longest delay.
+const QUICK_FAILURES: i64 = 6;
 
 /// The failures of a container. The times are those of its node's clock.
 #[derive(Clone)]
@@ -30,6 +34,12 @@ pub(crate) struct Streak {
     pub since_ms: i64,
     last_ms: i64,
     failures: i64,
+    /// All failures in the life of the container.
+    exits: i64,
+    /// The length of the last bad run, and of the last delay.
+    period_ms: i64,
+    /// Whether the streak may have begun long before the tracker's first look.
+    pub may_be_older: bool,
     /// Whether the last failure was a kill for memory.
     pub is_out_of_memory: bool,
     is_of_job: bool,
@@ -63,7 +73,8 @@ impl Streak {
         let earlier = earlier.iter().find(|earlier| earlier.container == status.name);
         // A night in which the machine was off ends a streak too.
         let goes_on = |earlier: &&Streak| last_ms.saturating_sub(earlier.last_ms) <= earlier.calm_ms + 2 * DELAY_MS.1;
-        if let Some(earlier) = earlier.filter(goes_on) {
+        let earlier = earlier.filter(goes_on);
+        if let Some(earlier) = earlier {
             failures = failures.max(earlier.failures + i64::from(earlier.last_ms != last_ms));
             since_ms = since_ms.min(earlier.since_ms);
         }
@@ -74,11 +85,30 @@ impl Streak {
             since_ms,
             last_ms,
             failures,
+            exits,
+            period_ms: run_ms.saturating_add(delay_ms(status).unwrap_or(0).clamp(1_000, DELAY_MS.1)),
+            may_be_older: earlier.is_some_and(|earlier| earlier.may_be_older),
             is_out_of_memory: end.reason == "OOMKilled",
             is_of_job: pod.meta().controller().is_some_and(|owner| owner.kind == Kind::Job.name()),
             calm_since_ms: (!is_down).then(|| started_at(status).map_or(last_ms, |start| start.unix_ms().max(last_ms))),
             calm_ms: run_ms.saturating_mul(3).clamp(patience.ms(CALM_S.0), patience.ms(CALM_S.1)),
         })
+    }
+
+    /// Lengthens the streak by the failures that a new tracker has not seen. The restart count belongs to the streak if
+    /// the failures are dense in the pod's whole life, or if the node has reached its longest delay. This also finds
+    /// slow loops, and those on a node with a short `--max-restart-backoff-ms`.
+    pub fn guess_past(&mut self, created_ms: i64) {
+        if self.exits < MANY_FAILURES {
+            return;
+        }
+        let mean_gap_ms = self.last_ms.saturating_sub(created_ms) / self.exits;
+        if self.failures == self.exits || mean_gap_ms <= self.calm_ms + 2 * DELAY_MS.1 {
+            let first_ms = self.last_ms.saturating_sub(self.period_ms.saturating_mul(self.exits - QUICK_FAILURES));
+            (self.failures, self.since_ms) = (self.exits, self.since_ms.min(first_ms.max(created_ms)));
+        } else {
+            self.may_be_older = self.calm_since_ms.is_none();
+        }
     }
 
     /// Returns whether the streak goes on.
