@@ -52,6 +52,8 @@ pub(crate) enum Relation {
     Effect,
     /// The finding is a problem beside theirs.
     Apart,
+    /// The finding never becomes a problem, because a node has that problem. It is only named early.
+    OfNode,
 }
 
 /// A bad state of an object.
@@ -234,15 +236,17 @@ fn of_sidecar(object: &Object, subject: ProblemObject) -> Option<Finding> {
         let relation = if status.phase == Phase::RolledBack { Relation::Apart } else { Relation::Cause };
         return Some(Finding { relation, ..finding });
     }
-    // A node that is not ready has its own problem.
     let obstacles = [Reason::NoRoom, Reason::Delayed, Reason::DisruptionBudget, Reason::NodeTooOld];
     let obstacles = obstacles.map(|reason| format!("{reason:?}"));
-    let waiting = status.problems.iter().find(|problem| obstacles.contains(&problem.reason))?;
+    let own = status.problems.iter().find(|problem| obstacles.contains(&problem.reason));
+    let of_node = format!("{:?}", Reason::NodeNotReady);
+    let waiting = own.or_else(|| status.problems.iter().find(|problem| problem.reason == of_node))?;
+    let relation = if own.is_some() { Relation::Apart } else { Relation::OfNode };
     let cause = format!("pod {} does not get revision {}: {}", waiting.pod, status.revision, waiting.message);
     let step_began = status.step_started_at.map(|time| Time::from_unix(time.seconds, 0));
     let times = [status.find(status.revision).and_then(|revision| revision.created_at), changed("Ready"), step_began];
     let likely_since = times.into_iter().flatten().max_by_key(Time::unix_ms);
-    let finding = Finding { likely_since, ..Finding::new(ProblemKind::ReleaseStuck, subject, &cause, None) };
+    let finding = Finding { likely_since, relation, ..Finding::new(ProblemKind::ReleaseStuck, subject, &cause, None) };
     (status.phase == Phase::Progressing).then_some(finding)
 }
 

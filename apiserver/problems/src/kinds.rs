@@ -21,7 +21,7 @@ impl Severity {
 }
 
 macro_rules! kinds {
-    ($($(#[$doc:meta])* $kind:ident $severity:ident $lasts_s:literal;)*) => {
+    ($($(#[$doc:meta])* $kind:ident $severity:ident $lasts_s:literal $($early:ident)?;)*) => {
         /// The kinds of problems.
         #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
         pub enum ProblemKind {
@@ -55,11 +55,19 @@ macro_rules! kinds {
                     $(ProblemKind::$kind => $lasts_s,)*
                 }
             }
+
+            /// Whether a report names a fault of this kind before it is a problem.
+            pub(crate) fn is_named_early(self) -> bool {
+                match self {
+                    $(ProblemKind::$kind => stringify!($($early)?) == "early",)*
+                }
+            }
         }
     };
 }
 
-// Each row has the name, the usual severity, and the seconds for which the state must last.
+// Each row has the name, the usual severity, and the seconds for which the state must last. The mark `early`
+// is for `minictl check`. The kinds of pods and rollouts lack it, because healthy ones pass through their states.
 kinds! {
     /// A node is silent, or its machine is off.
     NodeLost Critical 180;
@@ -103,11 +111,11 @@ kinds! {
     /// A workload has no ready pod, and no other kind says why.
     NoReadyPod Critical 600;
     /// A sleeping workload would get no ready pod.
-    CannotWake Critical 120;
+    CannotWake Critical 120 early;
     /// The release of a Deployment or of a Sidecar has failed.
     ReleaseFailed Warning 0;
     /// The release of a Sidecar waits for pods that it may not change.
-    ReleaseStuck Warning 1800;
+    ReleaseStuck Warning 1800 early;
     /// A Job, or the last run of a CronJob, has failed.
     JobFailed Warning 0;
 
@@ -126,11 +134,11 @@ kinds! {
     /// A site or an API server gets no certificate.
     CertificateNotIssued Warning 900;
     /// The last backup of a plan has failed.
-    BackupFailed Warning 0;
+    BackupFailed Warning 0 early;
     /// A plan has made no backup in time.
-    BackupOverdue Warning 0;
+    BackupOverdue Warning 0 early;
     /// The next backup of a plan cannot work.
-    BackupBlocked Warning 300;
+    BackupBlocked Warning 300 early;
     /// A suspended plan has left out backups.
     BackupSuspended Warning 0;
     /// The check of stored backups has found damage.
@@ -142,25 +150,25 @@ kinds! {
     /// A claim has little free space.
     ClaimNearlyFull Warning 300;
     /// The standby copy of a claim is old, or missing.
-    ClaimCopyOld Warning 300;
+    ClaimCopyOld Warning 300 early;
     /// A plan works, and a claim that it covers has no good backup.
     ClaimNotBackedUp Warning 0;
     /// A move or a promotion has failed.
     MoveFailed Warning 0;
     /// A move waits, and copies nothing.
-    MoveStuck Warning 600;
+    MoveStuck Warning 600 early;
     /// A promotion waits, and so its application is down.
-    PromotionStuck Critical 60;
+    PromotionStuck Critical 60 early;
     /// A restore has failed.
     RestoreFailed Warning 0;
     /// A restore waits, and copies nothing.
-    RestoreStuck Warning 600;
+    RestoreStuck Warning 600 early;
     /// After a restore, a claim lacks its data or its newest data.
-    RestoreIncomplete Warning 0;
+    RestoreIncomplete Warning 0 early;
     /// No node has a loaded image any more.
-    ImageLost Critical 120;
+    ImageLost Critical 120 early;
     /// A loaded image has only one copy, although a second node could keep one.
-    ImageLacksCopies Warning 900;
+    ImageLacksCopies Warning 900 early;
 }
 
 impl ProblemKind {

@@ -69,6 +69,8 @@ pub(crate) struct Look<'a> {
     /// The sightings of the previous look.
     pub before: &'a BTreeMap<ProblemId, Sighting>,
     pub found: BTreeMap<ProblemId, Sighting>,
+    /// The faults from [`Look::name_early`].
+    pub young: BTreeMap<ProblemId, Problem>,
     /// The earliest time at which a rule would decide otherwise.
     pub next_ms: Option<i64>,
 }
@@ -82,6 +84,13 @@ impl Look<'_> {
             self.list(since, problem);
         } else {
             self.wait(problem.id, since);
+        }
+    }
+
+    /// Notes a fault that may be no problem yet, if its kind has the mark `early`. This does not change the list.
+    pub fn name_early(&mut self, problem: &Problem) {
+        if problem.id.kind.is_named_early() {
+            self.young.insert(problem.id.clone(), problem.clone());
         }
     }
 

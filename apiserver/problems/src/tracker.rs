@@ -26,6 +26,8 @@ const NEWCOMER_S: i64 = 900;
 pub struct ProblemReport {
     /// The critical problems come first, and within a severity the oldest.
     pub problems: Vec<Problem>,
+    /// The faults of some kinds that are no problems yet, for objects without a problem. Their `since` is not set.
+    pub young: Vec<Problem>,
     /// The states that have not lasted long enough, have only just gone, or that another problem hides. If such a
     /// state was a problem before, perhaps at another API server, then that problem has not ended. The list is sorted.
     pub undecided: Vec<ProblemId>,
@@ -122,9 +124,21 @@ impl ProblemTracker {
         let (now, patience, before) = (Time::from_unix_ms(timers.now_ms), self.patience, &self.sightings);
         let newcomer_until_ms = self.first_look_ms + patience.ms(NEWCOMER_S);
         let (is_newcomer, found) = (timers.now_ms < newcomer_until_ms, BTreeMap::new());
-        let (holds_back, next_ms) = (false, None);
-        let mut look =
-            Look { view, facts, now, timers, patience, is_newcomer, is_first, holds_back, before, found, next_ms };
+        let (holds_back, next_ms, young) = (false, None, BTreeMap::new());
+        let mut look = Look {
+            view,
+            facts,
+            now,
+            timers,
+            patience,
+            is_newcomer,
+            is_first,
+            holds_back,
+            before,
+            found,
+            young,
+            next_ms,
+        };
         cases::find(&self.suspects, view, &mut look);
         data::find(&mut look);
         look.linger();
@@ -133,15 +147,19 @@ impl ProblemTracker {
         }
         let is_settled = look.has_come_ms(timers.steady_since_ms + patience.ms(SETTLE_S));
         let (holds_back, look_again_at) = (look.holds_back, look.next_ms.map(Time::from_unix_ms));
+        let early = look.young;
         self.sightings = look.found;
 
         let mut problems: Vec<Problem> = self.sightings.values().filter_map(|found| found.listed.clone()).collect();
         problems.sort_by_key(|problem| (problem.severity, problem.since.unix_ms()));
+        let listed = BTreeSet::from_iter(problems.iter().map(|problem| &problem.id.object));
+        let young = early.into_values().filter(|fault| !listed.contains(&fault.id.object)).collect();
         let undecided = self.sightings.iter().filter(|(_, found)| found.listed.is_none()).map(|(id, _)| id.clone());
         let undated = self.sightings.iter().filter(|(_, found)| found.delay == Delay::Undated && !found.has_begun);
         let unproven = undated.filter(|(_, found)| found.since_ms <= self.first_look_ms).map(|(id, _)| id.clone());
         ProblemReport {
             problems,
+            young,
             undecided: undecided.collect(),
             unproven: unproven.collect(),
             is_settled,

@@ -51,6 +51,16 @@ impl ProblemFinder {
         receiver
     }
 
+    /// As [`ProblemFinder::current`], for a user who may ask right after a fault.
+    pub(super) async fn newest(self: &Arc<Self>) -> Lasting {
+        let turn = self.turn.lock().await;
+        if let Ok(Some(survey)) = self.survey.try_lock().as_deref_mut() {
+            survey.skip_pause();
+        }
+        drop(turn);
+        self.current().await
+    }
+
     /// The present list. A look, if one is due, runs on another thread.
     pub(super) async fn current(self: &Arc<Self>) -> Lasting {
         let _turn = self.turn.lock().await;
@@ -152,5 +162,9 @@ mod tests {
         };
         timeout(Duration::from_secs(50), looks_again).await.expect("a new look");
         assert!(!subscriber.has_changed().expect("the finder lives"), "the list is the same");
+
+        let before = finder.current().await.0;
+        scheduler.send_replace(SchedulerLink::Unknown);
+        assert!(!Arc::ptr_eq(&before, &finder.newest().await.0), "a request does not wait for the end of a pause");
     }
 }

@@ -34,7 +34,7 @@ impl ProblemsApi {
         }
         let viewer = Viewer { policy: &policy, user: &caller.user, namespace: &namespace };
         self.admit(&viewer)?;
-        let (found, _) = self.finder.current().await;
+        let (found, _) = self.finder.newest().await;
         let list = viewer.select(&found.problems);
         if list.problems.is_empty() && cache.revision() == 0 {
             // The client then tries its next API server.
@@ -48,6 +48,7 @@ impl ProblemsApi {
             doubts: found.doubts.iter().cloned().chain(viewer.doubt_about(&found.unproven)).collect(),
             now: Some(minipod_clock::now().into()),
             lacks_alarm_target: viewer.may_list(Kind::AlarmTarget, "") && cache.count(Kind::AlarmTarget) == 0,
+            young: viewer.select(&found.young).problems,
             ..list
         }))
     }

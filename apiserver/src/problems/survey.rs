@@ -23,6 +23,8 @@ use tokio::sync::watch;
 const PAUSE_FACTOR: u32 = 50;
 /// The longest pause after a look. It is the most by which a list can be behind the cache.
 const MAX_PAUSE: Duration = Duration::from_secs(60);
+/// A request may skip a pause while the pauses that the survey owes are shorter than this.
+const PAUSE_CREDIT: Duration = Duration::from_secs(30);
 /// Nothing announces a jump of the clock, so a survey compares the clock this often.
 const CLOCK_CHECK: Duration = Duration::from_secs(60);
 /// Nothing announces the return of the store either.
@@ -35,6 +37,8 @@ const NODE_CHECK_MS: i64 = 500;
 pub struct FoundProblems {
     /// All problems. The most severe come first, and then the oldest.
     pub problems: Vec<Problem>,
+    /// See [`ProblemReport::young`]. Only `minictl check` shows them.
+    pub young: Vec<Problem>,
     /// The sorted ids of the states that have not lasted long enough, or that another problem hides. If such a state
     /// was a problem before, then that problem has not ended.
     pub undecided: Vec<String>,
@@ -73,7 +77,16 @@ impl FoundProblems {
         let mut undecided: Vec<String> = report.undecided.iter().map(ToString::to_string).collect();
         undecided.sort_unstable();
         let doubts = doubt.into_iter().map(str::to_owned).collect();
-        FoundProblems { problems, undecided, unproven: report.unproven.clone(), doubts, is_settled: report.is_settled }
+        let young = report.young.iter().filter(|_| inputs.is_filled);
+        let young = young.map(|fault| Problem { since: None, ..fault.to_message() }).collect();
+        FoundProblems {
+            problems,
+            young,
+            undecided,
+            unproven: report.unproven.clone(),
+            doubts,
+            is_settled: report.is_settled,
+        }
     }
 }
 
@@ -142,6 +155,8 @@ pub(super) struct Survey {
     inputs: LookInputs,
     due_ms: Option<i64>,
     pause_ends: Instant,
+    /// The time at which all pauses would have ended, with the skipped ones.
+    debt_ends: Instant,
     pub found: Arc<FoundProblems>,
 }
 
@@ -151,6 +166,7 @@ impl Survey {
         let (cache, cpu_before, timers) = (&*sources.cache, thread_cpu_time(), Timers::now());
         // Both are read before the objects. A change during the look then causes another look.
         let (inputs, revision) = (LookInputs::read(sources, timers), cache.revision());
+        let earlier_debt_ends = earlier.as_ref().map(|earlier| earlier.debt_ends);
         // The revision goes back if the store is restored from a snapshot.
         let (mut tracker, noted_until) = match earlier {
             Some(earlier) if (1..=revision).contains(&earlier.noted_until) => (earlier.tracker, earlier.noted_until),
@@ -168,7 +184,16 @@ impl Survey {
         let pause = (thread_cpu_time().saturating_sub(cpu_before) * PAUSE_FACTOR).min(MAX_PAUSE);
         let of_rules_ms = report.look_again_at.map(|time| time.unix_ms());
         let due_ms = of_rules_ms.into_iter().chain(awaits_node.then_some(timers.now_ms + NODE_CHECK_MS)).min();
-        Survey { tracker, noted_until: revision, inputs, due_ms, pause_ends: Instant::now() + pause, found }
+        let debt_ends = earlier_debt_ends.map_or_else(Instant::now, |ends| ends.max(Instant::now())) + pause;
+        Survey { tracker, noted_until: revision, inputs, due_ms, pause_ends: Instant::now() + pause, debt_ends, found }
+    }
+
+    /// Ends the pause, unless the survey owes too many.
+    pub fn skip_pause(&mut self) {
+        let now = Instant::now();
+        if self.debt_ends < now + PAUSE_CREDIT {
+            self.pause_ends = now;
+        }
     }
 
     /// The time for which this survey stands unless an object or a fact changes. Zero: a new look is due.

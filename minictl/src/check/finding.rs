@@ -26,13 +26,7 @@ pub const LISTED_KINDS: &[(Kind, &[Invariant])] = &[
     (Kind::BackupDestination, &[]),
     (Kind::BackupPlan, &[]),
     (Kind::ClusterBackupPlan, &[]),
-    (Kind::VolumeMove, &[]),
-    (Kind::VolumeRestore, &[]),
     (Kind::Deployment, &[]),
-    (Kind::StatefulSet, &[]),
-    (Kind::Sidecar, &[]),
-    (Kind::ClusterSidecar, &[]),
-    (Kind::ClusterImage, &[]),
 ];
 
 /// A statement that holds in every healthy cluster.

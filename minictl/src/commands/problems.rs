@@ -90,7 +90,7 @@ async fn watch(
     let is_redrawn = format.is_none() && std::io::stdout().is_terminal();
     let (mut shown, mut is_answering) = (None, true);
     loop {
-        let content = Some(ProblemList { now: None, ..list.clone() });
+        let content = Some(ProblemList { now: None, young: Vec::new(), ..list.clone() });
         if is_redrawn {
             print(&one_screen(&render(&list, namespace)))?;
         } else if content != shown {

@@ -46,6 +46,7 @@ pub(super) fn report(subject: &ProblemObject, case: &Case, warnings: &Warnings, 
     for finding in case.findings.iter().filter(|finding| finding.relation == Relation::Apart) {
         look.report(finding.since, finding.problem.clone());
     }
+    case.findings.iter().for_each(|finding| look.name_early(&finding.problem));
     let chosen = choose(subject, case, look);
     for candidate in &chosen {
         // The pods that a lost node has held up need a moment after its return.
@@ -147,7 +148,9 @@ fn may_start(finding: &Finding, case: &Case, look: &Look) -> bool {
 
 /// Notes the states that may become a problem, and keeps those problems from ending whose end is not certain.
 fn await_more(subject: &ProblemObject, case: &Case, is_explained: bool, look: &mut Look) {
-    for finding in case.findings.iter().filter(|finding| finding.relation != Relation::Apart) {
+    for finding in
+        case.findings.iter().filter(|finding| !matches!(finding.relation, Relation::Apart | Relation::OfNode))
+    {
         let is_excused = is_explained || (has_lasted(finding, look) && may_start(finding, case, look));
         match finding.relation == Relation::Effect && is_excused {
             true => look.hide(finding.problem.id.clone()),

@@ -10,7 +10,9 @@ use minipod_proto::{
     v1::{PersistentVolumeClaim as Claim, Time},
 };
 
-use super::{backup_command, operations::ClaimChanges, plans::is_failing, report, report_unless};
+use super::{
+    backup_command, name_if_slow, operations::ClaimChanges, plans::is_failing, report, report_quietly, report_unless,
+};
 use crate::{Problem, ProblemKind, ProblemObject, look::Look, nodes::is_lost, problem::minictl};
 
 /// A claim gets its automatic promotion within this time, or the VolumeRestore that it was created for.
@@ -100,6 +102,7 @@ fn find_missing_restore(look: &mut Look, claim: &Claim, data: &DataRecord, plans
     let cause = format!("the claim waits for its restore{}", remedy.unwrap_or_default());
     let mut problem = problem(ProblemKind::RestoreIncomplete, claim, &cause);
     problem.command = command.unwrap_or(problem.command);
+    look.name_early(&problem);
     let created = claim.meta().creation_timestamp.filter(|created| !look.timers.is_ahead(created.unix_ms()));
     if created.is_none_or(|created| look.has_come_ms(created.unix_ms() + look.patience.ms(START_S))) {
         report_unless(look, has_operation || plans.iter().any(|plan| plan.status.awaits_claims), created, problem);
@@ -178,5 +181,10 @@ fn find_old_standby(look: &mut Look, claim: &Claim, data: &DataRecord, change: O
         || change == Some(None)
         || nodes.into_iter().any(|node| is_lost(look.view, node));
     let problem = problem(ProblemKind::ClaimCopyOld, claim, &format!("the standby copy {state}: {why}"));
-    report_unless(look, is_part_of_other, since, problem);
+    if data.standby.is_none() && data.standby_problem.is_empty() {
+        name_if_slow(look, claim.meta(), &problem);
+    } else {
+        look.name_early(&problem);
+    }
+    report_quietly(look, is_part_of_other, since, problem);
 }

@@ -1,7 +1,7 @@
 //! Loaded images that have no copy, or too few.
 
 use minipod_cluster_images::{AVAILABLE, ClusterImage, REDUNDANT, WANTED_COPIES, can_keep};
-use minipod_proto::{Kind, v1::Node};
+use minipod_proto::{Kind, Resource, v1::Node};
 
 use super::report_unless;
 use crate::{Problem, ProblemKind, ProblemObject, look::Look, nodes::is_lost, problem::minictl};
@@ -29,6 +29,21 @@ pub(super) fn find(look: &mut Look, nodes: &[&Node]) {
                 let problem = Problem::new(ProblemKind::ImageLacksCopies, object, &cause, command);
                 report_unless(look, usable.nth(WANTED_COPIES - 1).is_none(), lack.last_transition_time, problem);
             }
+        } else if let Some(keeper) = missed_keeper(&image, nodes) {
+            let cause = format!("image {name} has too few copies: node {keeper} has one, and is not ready");
+            look.name_early(&Problem::new(ProblemKind::ImageLacksCopies, object, &cause, command));
         }
     }
+}
+
+/// A node that is not ready, and without which a version has too few copies. The image's condition does not show that
+/// yet, because the node may only reboot.
+fn missed_keeper<'a>(image: &ClusterImage, nodes: &[&'a Node]) -> Option<&'a str> {
+    let able = || nodes.iter().copied().filter(|node| can_keep(node));
+    able().nth(WANTED_COPIES - 1)?;
+    image.status.versions.iter().find_map(|version| {
+        let keepers = able().filter(|node| version.nodes.iter().any(|keeper| keeper == node.name()));
+        let (ready, away): (Vec<&Node>, Vec<&Node>) = keepers.partition(|node| node.is_ready());
+        away.into_iter().next().filter(|_| ready.len() < WANTED_COPIES).map(|node| node.name())
+    })
 }

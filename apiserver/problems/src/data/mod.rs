@@ -27,7 +27,7 @@ mod tests;
 use minipod_proto::{
     Kind,
     data_kinds::{BackupDestination, BackupPlan, PLAN_KINDS, scope_option},
-    v1::Time,
+    v1::{ObjectMeta, Time},
 };
 
 pub use self::{
@@ -40,6 +40,8 @@ pub use self::{
 use crate::{Problem, look::Look, problem::minictl};
 
 const DAY_S: i64 = 86_400;
+/// A healthy move, restore or first standby copy may wait this long.
+const SLOW_S: i64 = 600;
 
 /// Whether these rules read objects of this kind.
 pub(crate) fn follows(kind: Kind) -> bool {
@@ -72,6 +74,20 @@ pub(crate) fn find(look: &mut Look) {
 
 /// Reports a state, or hides it if it is only a part of another problem.
 fn report_unless(look: &mut Look, is_part_of_other: bool, since: Option<Time>, problem: Problem) {
+    look.name_early(&problem);
+    report_quietly(look, is_part_of_other, since, problem);
+}
+
+/// Names a state early that healthy objects pass through, unless the object is new.
+fn name_if_slow(look: &mut Look, meta: &ObjectMeta, problem: &Problem) {
+    let slow_ms = meta.creation_timestamp.map(|created| created.unix_ms().saturating_add(look.patience.ms(SLOW_S)));
+    if slow_ms.is_some_and(|slow_ms| look.has_come_ms(slow_ms)) {
+        look.name_early(problem);
+    }
+}
+
+/// As [`report_unless`], but the state is not named before it is a problem.
+fn report_quietly(look: &mut Look, is_part_of_other: bool, since: Option<Time>, problem: Problem) {
     // While the store takes no writes, all work stands still and all statuses grow old.
     if is_part_of_other || (store::stops_work(&look.facts.data.store) && !look.has_begun(&problem.id)) {
         look.hide(problem.id);

@@ -8,7 +8,7 @@ use minipod_proto::{
     v1::{ObjectMeta, Time},
 };
 
-use super::{report, report_unless};
+use super::{name_if_slow, report, report_quietly};
 use crate::{Problem, ProblemKind, ProblemObject, look::Look, nodes::is_lost};
 
 /// For the `NAMESPACE/NAME` of each claim that operations have changed lately: the end of the last one, or `None` while
@@ -73,11 +73,14 @@ fn judge(look: &mut Look, operation: &Operation) {
         // The API server replaces its own failed move by a new one of the same name.
         _ if metadata.labels.contains_key(CAUSE) && look.has_begun(&next_try.id) => report(look, None, next_try),
         // A copy of much data may take any time, and pods that do not start have a problem of their own.
-        Phase::Copying | Phase::Starting => {}
+        Phase::Copying => {}
+        Phase::Starting => name_if_slow(look, metadata, &problem(*stuck, "still waits")),
         Phase::Waiting | Phase::Switching => {
             // No status says when a copy has ended.
             let since = metadata.creation_timestamp.filter(|_| status.done_bytes == 0);
-            report_unless(look, has_lost_node, since, problem(*stuck, "still waits"));
+            let problem = problem(*stuck, "still waits");
+            name_if_slow(look, metadata, &problem);
+            report_quietly(look, has_lost_node, since, problem);
         }
     }
 }

@@ -60,6 +60,7 @@ fn find_failure(look: &mut Look, plan: &BackupPlan) {
     if is_final || look.has_begun(&problem.id) || look.has_come_ms(due_ms) {
         report(look, since, problem);
     } else {
+        look.name_early(&problem);
         look.hide(problem.id);
     }
 }

@@ -49,6 +49,39 @@ fn a_healthy_cluster_has_no_problem() {
     play(include_str!("../../testdata/healthy.txt"), "+2h; news 0");
 }
 
+#[test]
+fn a_sleeper_and_a_sidecar_are_named_at_once_and_not_beside_their_problems() {
+    let sleeper = |kind: &str, state: &str| {
+        format!(
+            "app {kind} x 1; put {kind} x {{metadata: {{annotations: {{minipod.dev/sleep-after: 1m, \
+             minipod.dev/enforced: 'true'}}}}}}; cond {kind} x Sleeping={state}; cond {kind} x CannotWake=True NoNode why"
+        )
+    };
+    let sidecar = |phase: &str, reason: &str| {
+        format!("put sidecar x {{status: {{phase: {phase}, problems: [{{reason: {reason}, message: no leeway}}]}}}}")
+    };
+    for (steps, want) in [
+        (sleeper("deployment", "False Awake"), ""),
+        (sleeper("deployment", "True Stopped"), "it cannot wake: why"),
+        (sleeper("statefulset", "True WakeFailed"), "it cannot wake: why"),
+        (sidecar("Progressing", "DisruptionBudget"), "no leeway"),
+        (sidecar("Progressing", "NameConflict"), ""),
+        (sidecar("Complete", "DisruptionBudget"), ""),
+        ("app deployment web 1; pod web-1 deployment/web a".to_owned(), ""),
+    ] {
+        let mut story = Story::new();
+        story.play(&steps);
+        let causes = String::from_iter(story.report.young.iter().map(|fault| fault.cause.as_str()));
+        assert!(causes.contains(want) && causes.is_empty() == want.is_empty(), "{steps}: {causes}");
+        story.play("=");
+        story.play("+1h");
+        assert_eq!(story.report.young, [], "{steps}");
+    }
+    let mut story = Story::new();
+    story.play(&format!("{}; +1h; news 0", sidecar("Progressing", "NodeNotReady")));
+    assert_eq!(story.report.young.len(), 1);
+}
+
 /// Counts the pods that the rules read.
 struct CountingView<'a>(&'a dyn ClusterView, Cell<usize>);
 

@@ -3,7 +3,6 @@
 mod convergence;
 mod copies;
 mod dormant;
-mod early;
 mod ingresses;
 mod init_order;
 mod kernel;
@@ -47,7 +46,6 @@ pub fn judge(facts: &Facts) -> Judgement {
     let pods: ByUid<'_> = facts.store.pods.iter().map(|pod| (pod.uid(), pod)).collect();
     // The text shows only the first warnings, so the faults come before the advice.
     problems::judge(facts, &mut out);
-    early::judge(facts, &mut out);
     copies::judge(facts, &mut out);
     settings::judge(&facts.store, &mut out);
     network::judge(&facts.store, &mut out);

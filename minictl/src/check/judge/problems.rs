@@ -1,4 +1,5 @@
 //! Shows the API server's list of problems as warnings. It is the list of `minictl problems` and of the alarms.
+//! A user runs `check` right after a change, so the faults that are too young for that list are warnings too.
 
 use crate::check::facts::Facts;
 use crate::check::finding::{Gap, Judgement, Source};
@@ -7,7 +8,7 @@ use crate::view::problems::subject;
 pub(super) fn judge(facts: &Facts, out: &mut Judgement) {
     match &facts.problems {
         Some(Ok(list)) => {
-            let lines = list.problems.iter();
+            let lines = list.problems.iter().chain(&list.young);
             out.warnings.extend(lines.map(|one| format!("{}: {}. See: {}", subject(one), one.cause, one.command)));
             if list.left_out > 0 {
                 out.warnings.push(format!(
@@ -50,11 +51,13 @@ mod tests {
             command: "minictl why".into(),
             ..Problem::default()
         };
+        let young = vec![problem.clone()];
         let list =
             ProblemList { problems: vec![problem], left_out: 7, doubts: vec!["young".into()], ..Default::default() };
         let out = judged(Ok(list));
         assert_eq!(out.warnings[0], "deployment shop/web: it cannot wake. See: minictl why");
         assert!(out.warnings[1].contains("7 more") && out.notes[0].ends_with(": young"), "{out:?}");
+        assert_eq!(judged(Ok(ProblemList { young, ..Default::default() })).warnings, out.warnings[..1]);
         assert!(judged(Ok(ProblemList::default())).warnings.is_empty());
         let out = judged(Err(Unanswered { reason: "too old".into(), is_transient: false }));
         assert!(out.warnings[0].ends_with("are missing here: too old") && !out.gaps[0].is_transient, "{out:?}");

@@ -54,7 +54,7 @@ pub fn progress(sidecar: &Sidecar) -> UpdateProgress {
 }
 
 /// The first pod whose change waits, with the reason.
-pub fn hold_up(status: &Status) -> Option<String> {
+fn hold_up(status: &Status) -> Option<String> {
     let problem =
         status.problems.iter().find(|it| reasons::find(&it.reason).is_some_and(|(it, _)| it == Effect::Waits))?;
     Some(format!("pod {} waits: {}", problem.pod, problem.message))

@@ -4,6 +4,7 @@ mod alarms;
 mod backups;
 mod claims;
 mod cluster;
+mod young;
 
 use minipod_clock::Timers;
 use minipod_decisions::fake::Objects;
