@@ -10,9 +10,9 @@ use crate::{
 pub(super) fn find(look: &mut Look) {
     let facts = &look.facts.data;
     let store = &facts.store;
-    let absence = absence(store);
+    let own = facts.servers.first().map_or("", |server| &server.address);
+    let absence = absence(store, own);
     if is_down(store) {
-        let own = facts.servers.first().map_or("", |server| &server.address);
         let unreachable = store.unreachable.as_ref().map(|failure| DatedFailure {
             since: failure.since,
             reason: format!("the API server at {own} cannot use the store: {}", failure.reason),
@@ -70,8 +70,8 @@ fn spare_voters(store: &StoreFacts) -> isize {
     working.cast_signed() - (all / 2 + 1).cast_signed()
 }
 
-/// A sentence on the members that are away, and the time since which the first one is.
-fn absence(store: &StoreFacts) -> Option<DatedFailure> {
+/// A sentence on the members that are away, and the time since which the first one is. `own` is this server.
+fn absence(store: &StoreFacts, own: &str) -> Option<DatedFailure> {
     let (_, first) = absent(store).min_by_key(|(_, absence)| absence.since.seconds)?;
     let names = Vec::from_iter(absent(store).map(|(member, _)| member.name.as_str()));
     let subject = match &names[..] {
@@ -81,8 +81,9 @@ fn absence(store: &StoreFacts) -> Option<DatedFailure> {
     let (working, all) = voters(store);
     let effect = match spare_voters(store) {
         _ if working == all => "a member without a vote does not count for the majority".to_owned(),
+        // The other members may work, and only this server may be cut off.
         ..0 => format!(
-            "the cluster takes no changes, because it needs {} of its {} and has {working}",
+            "the API server at {own} cannot use the store, because it needs {} of the {} and reaches {working}",
             all / 2 + 1,
             counted(all, "member")
         ),

@@ -8,13 +8,15 @@ use minipod_proto::v1::{StoreMember, Time};
 pub(super) fn facts(report: &[StoreMember], before: &[StoreMemberFacts], now: Time) -> Vec<StoreMemberFacts> {
     // A silent address of an etcd that no member has announced has no id. It stands for a member that was not asked.
     let mut nameless = report.iter().filter(|member| member.id == 0);
+    // Without a leader, as in an election, the members that answer are not the cause.
+    let has_leader = report.iter().filter_map(|member| member.status.as_ref()).any(|status| status.leader_id != 0);
     let mut all = Vec::new();
     for member in report.iter().filter(|member| member.id != 0) {
         let is_asked = member.status.is_some() || !member.problem.is_empty();
         let asked = if is_asked { member } else { nameless.next().unwrap_or(member) };
         let name = if asked.name.is_empty() { format!("{:x}", member.id) } else { asked.name.clone() };
         let reason = match &asked.status {
-            Some(status) => (status.leader_id == 0).then(|| "it knows no leader".to_owned()),
+            Some(status) => (has_leader && status.leader_id == 0).then(|| "it knows no leader".to_owned()),
             None => Some(asked.problem.clone()).filter(|problem| !problem.is_empty() && problem != OLDER),
         };
         let known = before.iter().find(|known| known.name == name).and_then(|known| known.absence.as_ref());
@@ -46,6 +48,8 @@ mod tests {
             (vec![leader(), not_asked(), member(3, "c", None, OLDER)], ""),
             (vec![leader(), member(2, "b", None, "no answer")], "a; b: no answer since 5"),
             (vec![leader(), member(2, "", Some(0), "")], "a; 2: it knows no leader since 5"),
+            (vec![member(1, "a", Some(0), ""), member(2, "b", Some(0), "")], ""),
+            (vec![member(1, "a", Some(0), ""), member(2, "b", None, "no answer")], "a; b: no answer since 5"),
             (vec![leader(), not_asked(), member(0, "x:1", None, "no answer")], "a; x:1: no answer since 5"),
         ] {
             let first = facts(&report, &[], Time::from_unix(5, 0));

@@ -90,7 +90,8 @@ impl Round {
     async fn until_all(&self, run: &Run, stage: Heard) {
         let mut noted = 0;
         wait::until(&format!("the {stage:?} of each alarm of the round {}", self.name), || {
-            for news in news_in(&self.receiver.requests()).into_iter().skip(noted) {
+            let all = news_in(&self.receiver.requests());
+            for news in all.iter().filter(|news| news.is_end == (stage == Heard::End)).skip(noted) {
                 run.journal.note(format_args!("{news:?}"));
                 noted += 1;
             }
