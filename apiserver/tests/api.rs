@@ -132,13 +132,8 @@ async fn of_many_in_one_call_each_is_made_or_refused_by_itself() {
 async fn bad_input_is_refused_by_name_and_stores_nothing() {
     let cluster = Cluster::start().await;
     let mut objects = cluster.server.objects().await;
-    // The server creates this namespace in the background after its start. That adds a revision to the store, which
-    // would disturb the comparison below.
-    eventually("the default namespace is there", || {
-        let mut objects = objects.clone();
-        async move { objects.get(get("Namespace", "", "default")).await.map(drop).map_err(|status| status.to_string()) }
-    })
-    .await;
+    // The namespace adds a revision to the store, which would disturb the comparison below.
+    cluster.server.until_default_namespace().await;
     let before = objects.list(list("Pod")).await.expect("listed").into_inner().revision;
     let with = |change: fn(&mut Pod)| {
         let mut pod = pod("p", "100m", "64Mi");

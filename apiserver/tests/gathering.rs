@@ -137,10 +137,7 @@ async fn of_two_servers_that_make_the_same_names_at_once_one_makes_each() {
     let other = Server::start(config(&cluster.etcd)).await;
     // Otherwise each request would first try to create the namespace.
     for server in [&cluster.server, &other] {
-        eventually("the namespace", || async {
-            server.objects().await.get(get("Namespace", "", "default")).await.map_err(|status| status.to_string())
-        })
-        .await;
+        server.until_default_namespace().await;
     }
     // Each server gets each name once and in the same order, so that their transactions conflict.
     let names = in_default((0..300).map(|index| format!("pod-{}", index / 2)));

@@ -10,6 +10,7 @@ use crate::support::*;
 #[tokio::test]
 async fn a_search_names_a_node_that_is_away_and_only_counts_an_old_agent() {
     let cluster = Cluster::start().await;
+    cluster.server.until_default_namespace().await;
     let mut away = node("away", "4", "4Gi", "10");
     away.status_mut().declared_features.push(features::KEPT_LOGS.into());
     register(&cluster.server, away).await;

@@ -36,7 +36,7 @@ async fn logs(fake: &Fake, words: &str) -> Ran {
 #[tokio::test]
 async fn gone_pods_are_found_by_their_name_or_their_workload() {
     let fake = fake().await;
-    let pods = vec![gone(&fake, ("a", "new"), 4, 0), gone(&fake, ("a", "old"), 9, 3), gone(&fake, ("b", "b"), 5, 0)];
+    let pods = vec![gone(&fake, ("a", "new"), 4, 0), gone(&fake, ("a", "old"), 9, 3), gone(&fake, ("b", "mid"), 5, 0)];
     let silent_nodes = [("node-b".to_owned(), "it did not answer in time".to_owned())].into();
     fake.gone_pods(GonePodList { pods, silent_nodes, ..GonePodList::default() });
     fake.put(running("b"));
@@ -49,10 +49,10 @@ async fn gone_pods_are_found_by_their_name_or_their_workload() {
         ("a --gone --all-containers -p", "app of new\n", "container \"init\" of pod a has no previous run"),
         ("a --uid ol -p", "app of old\n", "exit code 3 before the last restart"),
         ("b", "alive\n", ""),
-        ("b --gone -c init", "init of b\n", "pod b is gone"),
+        ("b --gone -c init", "init of mid\n", "pod b is gone"),
         ("cj/night --gone", "app of old\n", "add -c app -p"),
         ("cj/night --gone --since 6h", "app of new\n", "2 gone pods match"),
-        ("cj/night --gone --all-pods", "[pod/a/app] app of old\n[pod/b/app] app of b\n[pod/a/app] app of new\n", ""),
+        ("cj/night --gone --all-pods", "[pod/a/app] app of old\n[pod/b/app] app of mid\n[pod/a/app] app of new\n", ""),
     ] {
         let ran = logs(&fake, words).await;
         assert_eq!(ok(&ran), stdout, "{words}");
@@ -64,7 +64,7 @@ async fn gone_pods_are_found_by_their_name_or_their_workload() {
     for words in ["--gone", "cronjob/night --list"] {
         let ran = logs(&fake, words).await;
         let uids: Vec<&str> = ok(&ran).lines().filter_map(|row| row.split_whitespace().nth(1)).collect();
-        assert_eq!(uids, ["UID", "new", "b", "old"], "{words}");
+        assert_eq!(uids, ["UID", "new", "mid", "old"], "{words}");
     }
     for (words, code, stderr) in [
         // A script that waits for the next pod of this name must not get the lines of the last one.

@@ -200,6 +200,14 @@ impl Server {
         .await;
     }
 
+    /// The server creates this namespace in the background after its start.
+    pub async fn until_default_namespace(&self) {
+        eventually("the namespace default is there", || async {
+            self.objects().await.get(get("Namespace", "", "default")).await.map_err(|status| status.to_string())
+        })
+        .await;
+    }
+
     pub async fn channel(&self) -> Channel {
         let endpoint = Channel::from_shared(format!("http://{}", self.address)).expect("an address");
         endpoint.connect().await.expect("the server is reached")

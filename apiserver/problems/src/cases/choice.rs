@@ -224,8 +224,9 @@ fn of_finding(finding: &Finding, case: &Case, warnings: &Warnings, look: &Look) 
         let has_failed = !matches!(found.symptom, Symptom::Waits(wait) if !wait.has_failed);
         (has_failed, found.pod.created_ms)
     };
-    // A pod that is younger than the failure belongs to a later run.
-    let is_of_run = |found: &&PodSymptom| finding.since.is_some_and(|time| found.pod.created_ms <= time.unix_ms());
+    // A pod that is younger than the failure belongs to a later run. A Job's times have whole seconds.
+    let is_of_run =
+        |found: &&PodSymptom| finding.since.is_some_and(|time| found.pod.created_ms / 1_000 <= time.seconds);
     let telling = case.symptoms.iter().filter(|found| !is_of_job || is_of_run(found)).max_by_key(rank);
     if let Some(found) = telling.filter(|_| is_of_job || finding.relation == Relation::Effect)
         && let Some((cause, pod, container)) = read_pod(found, warnings, look)
