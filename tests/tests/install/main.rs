@@ -41,7 +41,8 @@ fn the_commands_of_the_installation_work() {
             scope.spawn(move || story(page, network));
         }
     });
-    assert_eq!(page.left(), [CARGO_INSTALL]);
+    // That restore needs claims and a backup. `claim_data::whole_cluster` runs it after the loss of a node.
+    assert_eq!(page.left(), [CARGO_INSTALL, "minictl backup restore latest --cluster"]);
 }
 
 #[test]
