@@ -1,7 +1,10 @@
-//! Compares details in a pod's status with the kernel's data about its containers.
+//! Compares details in the statuses of a pod and its node with the facts on the machine.
 
 use crate::support::*;
-use minipod_proto::v1::{EmptyDirVolumeSource, Lifecycle, PodSecurityContext, SecurityContext, Volume, VolumeMount};
+use minipod_proto::v1::{
+    EmptyDirVolumeSource, FullFileSystem, Lifecycle, NodeWarnings, PodSecurityContext, SecurityContext, Time, Volume,
+    VolumeMount,
+};
 
 /// The numbers in a line of `/proc/PID/status`.
 fn numbers(pid: u32, name: &str) -> Vec<i64> {
@@ -127,5 +130,19 @@ fn what_the_node_cannot_give_a_container_is_an_event() {
         node.api.delete(uid, 0).await;
         node.wait_finished(uid).await;
         node.wait_gone(uid).await;
+    });
+}
+
+#[test]
+fn a_node_registers_without_the_warning_about_a_login_that_it_no_longer_has() {
+    on_a_node(|| async {
+        let mut node = Node::new().await;
+        let kept = NodeWarnings { file_systems: vec![FullFileSystem::default()], ..NodeWarnings::default() };
+        let saved = NodeWarnings { login_end: Some(Time::from_unix(9, 0)), ..kept.clone() };
+        std::fs::create_dir_all(node.run_dir()).expect("created");
+        std::fs::write(node.run_dir().join("warnings"), prost::Message::encode_to_vec(&saved)).expect("written");
+        node.start(&[]);
+        let status = node.api.wait_for("a registration", || node.api.latest_node_status(), || node.agent_log()).await;
+        assert_eq!(status.warnings.as_deref(), Some(&kept));
     });
 }

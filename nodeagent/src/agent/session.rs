@@ -28,6 +28,7 @@ use crate::volumes::projection::is_projection;
 impl SessionHandler for Agent {
     fn registration(&self, server: Option<&str>) -> RegisterRequest {
         self.host.node.refresh_ip(server);
+        self.warnings.check_login_again();
         let saved = self.host.network.saved_ranges().map(|ranges| ranges.node.to_string()).unwrap_or_default();
         // The request names the cluster that the node's pods came from. A node without pods may join any cluster, so
         // its request names no cluster.

@@ -62,6 +62,15 @@ impl WarningFinder {
         let ahead_seconds = if server_time_ms == 0 { 0 } else { now_ms.saturating_sub(server_time_ms) / 1_000 };
         let time = Time::from_unix_ms(server_time_ms);
         self.change(|warnings| lock(&self.clock).follow(&mut warnings.clock, server, time, ahead_seconds));
+        self.check_login_again();
+    }
+
+    /// Ends a warning about the login without waiting for the next measurement. The API server hides that warning while
+    /// the node is lost or its clock is wrong, and would raise an alarm at the end of such a fault.
+    pub fn check_login_again(&self) {
+        self.change(|warnings| {
+            warnings.login_end = warnings.login_end.and_then(|_| overdue_login(&self.login, minipod_clock::now()));
+        });
     }
 
     /// Looks at the disks, the claims and the login regularly. Never returns.
@@ -76,7 +85,7 @@ impl WarningFinder {
 
     fn measure(&self) {
         let (watched, now) = (self.file_systems(), minipod_clock::now());
-        let login_end = login_certificate(&self.login).and_then(|certificate| overdue_end(&certificate, now));
+        let login_end = overdue_login(&self.login, now);
         self.change(|warnings| {
             warnings.file_systems = space::full_file_systems(&watched, &warnings.file_systems, now.into());
             warnings.login_end = login_end;
@@ -131,8 +140,9 @@ pub fn login_certificate(path: &Path) -> Option<Certificate> {
     Certificate::from_pem(&own.certificate).ok()
 }
 
-/// The end of a certificate whose renewal has failed for a quarter of the time that there is for it.
-fn overdue_end(certificate: &Certificate, now: SystemTime) -> Option<Time> {
+/// The end of the login in a kubeconfig file, if its renewal has failed for a quarter of the time that there is for it.
+fn overdue_login(path: &Path, now: SystemTime) -> Option<Time> {
+    let certificate = login_certificate(path)?;
     let for_renewal = certificate.not_after.duration_since(certificate.renew_at()).ok()?;
     (now > certificate.renew_at() + for_renewal / 4).then(|| certificate.not_after.into())
 }
