@@ -26,6 +26,9 @@ const PRESSURES: [(&str, ProblemKind, &str); 3] = [
 ];
 /// A cause names at most so many workloads or nodes.
 const MAX_NAMED: usize = 3;
+/// The agents probe a node that has come back within this time. Tests cannot shorten that pause, so [`crate::Patience`]
+/// does not scale it.
+const PROBED_WITHIN_MS: i64 = 45_000;
 
 /// The pods that suffer from one problem of the cluster.
 #[derive(Default)]
@@ -162,22 +165,49 @@ impl<'a> SuspectNodes<'a> {
     fn report_network(&self, look: &mut Look) {
         let nodes = || self.nodes.values().filter_map(|(stored, _)| stored.as_node());
         let ready = nodes().filter(|node| node.is_ready());
-        let cut: Vec<_> =
+        let mut cut: Vec<_> =
             ready.filter_map(|node| Some((node, condition_if_true(node, NETWORK_UNAVAILABLE)?))).collect();
-        // The node that misses the most other nodes has the longest message.
-        let Some((worst, condition)) = cut.iter().max_by_key(|(_, condition)| condition.message.len()) else { return };
-        let object = ProblemObject::of_cluster("Network", "");
+        if cut.is_empty() {
+            return;
+        }
+        let all = self.view.list(Kind::Node, "");
+        let away: Vec<&Node> =
+            all.iter().filter_map(|stored| stored.as_node()).filter(|node| is_away(node, look)).collect();
+        let words = away
+            .iter()
+            .flat_map(|node| [Some(format!("{}:", node.name())), node.address("InternalIP").map(str::to_owned)]);
+        let words: BTreeSet<String> = words.flatten().collect();
         // A node whose peers are all lost cannot tell that from a closed firewall.
         let lost = nodes().filter(|node| is_out_of_contact(node)).count();
-        if lost > 0 && lost + 1 == self.view.list(Kind::Node, "").len() {
+        let is_alone = lost > 0 && lost + 1 == all.len();
+        cut.retain(|(_, condition)| !is_alone && !names_only(&condition.message, &words));
+        let object = ProblemObject::of_cluster("Network", "");
+        // The node that misses the most other nodes has the longest message.
+        let Some((worst, condition)) = cut.iter().max_by_key(|(_, condition)| condition.message.len()) else {
             return look.hide(ProblemId { object, kind: ProblemKind::PodNetworkBroken });
-        }
+        };
         let cause = format!("the node {} does not reach the pods of all nodes: {}", worst.name(), condition.message);
         let mut problem =
             Problem::new(ProblemKind::PodNetworkBroken, object, &cause, minictl(&["network", "status"], ""));
         problem.count = cut.len() as u32;
         look.report(cut.iter().filter_map(|(_, cut)| cut.last_transition_time).min_by_key(Time::unix_ms), problem);
     }
+}
+
+/// Whether the other nodes cannot expect an answer from a node's pods. A machine without its agent has no pod network,
+/// although it may answer at its own address.
+fn is_away(node: &Node, look: &mut Look) -> bool {
+    let Some(ready) = condition_if_true(node, "Ready") else { return true };
+    let since_ms = ready.last_transition_time.map(|time| time.unix_ms()).filter(|ms| !look.timers.is_ahead(*ms));
+    since_ms.is_some_and(|since_ms| !look.has_come_ms(since_ms + PROBED_WITHIN_MS))
+}
+
+/// Whether all nodes that an agent misses are among `words`. Its message has `from COUNT nodes: `, and then `NAME:` or
+/// the address of each.
+fn names_only(message: &str, words: &BTreeSet<String>) -> bool {
+    let Some((head, list)) = message.split_once(" nodes: ") else { return false };
+    let named = list.split([' ', ',', ';']).filter(|word| words.contains(*word)).count();
+    head.rsplit(' ').next().and_then(|count| count.parse::<usize>().ok()).is_some_and(|count| count <= named)
 }
 
 fn id_of(node: &Node, kind: ProblemKind) -> ProblemId {
