@@ -71,7 +71,7 @@ pub(crate) fn framed(frame: &PageFrame, title: &str, trail: &[(PageRoute, &str)]
                 span role="alert" { (state(Health::Warning, "minictl cannot read the cluster.")) }
                 p {
                     @if !outage.age.is_empty() { "The data below is " (outage.age) " old. " }
-                    (cut(&outage.reason))
+                    @if !outage.reason.is_empty() { "The reason: " (cut(&outage.reason)) }
                 }
             }
         }

@@ -105,6 +105,12 @@ pub(crate) fn duration(ms: f64) -> String {
     format!("{} {unit}", rounded(ms.max(0.0) / unit_ms))
 }
 
+/// Such as `12%`. A small part is `<1%`, so that it does not look like nothing.
+pub(crate) fn share(part: u64, whole: u64) -> String {
+    let percent = part as f64 * 100.0 / whole.max(1) as f64;
+    if part > 0 && percent < 1.0 { "<1%".to_owned() } else { format!("{percent:.0}%") }
+}
+
 /// The share of a whole as a length in SVG, from `0.0%` to `100.0%`.
 pub(crate) fn percent(part: f64, whole: f64) -> String {
     format!("{:.1}%", if whole > 0.0 { (part / whole * 100.0).clamp(0.0, 100.0) } else { 0.0 })

@@ -9,6 +9,8 @@ use crate::{AppName, Health, PageRoute, StateText, TitledFact, ViewPart};
 pub(crate) const MAX_ITEMS: usize = 50;
 /// The length at which the answer of `why` is cut.
 const MAX_WHY_LINES: usize = 100;
+/// A longer flag may not fit into one line on a phone.
+const MAX_FLAG_BYTES: usize = 24;
 
 impl Health {
     /// The CSS class, which gives the colour and the sign.
@@ -91,7 +93,16 @@ pub(crate) fn command(command: &str) -> Markup {
     html! {
         @if !command.is_empty() {
             button.command type="button" data-copy=(command) title=(action) aria-label=(action) {
-                code { (command) }
+                code {
+                    // A browser would break a line after the dashes of a flag.
+                    @for word in command.split_inclusive(' ') {
+                        @if word.starts_with('-') && word.len() <= MAX_FLAG_BYTES {
+                            span { (word.trim_end_matches(' ')) } @if word.ends_with(' ') { " " }
+                        } @else {
+                            (word)
+                        }
+                    }
+                }
             }
         }
     }

@@ -23,6 +23,9 @@ use browser::{Browser, BrowserTab, LAPTOP, PHONE};
 /// The text of `testdata/page/hostile.yaml`.
 const MARKUP: &str = "<img src=x onerror=alert(1)>";
 const IS_ALL_WELL: &str = "!!document.querySelector('.all-well')?.checkVisibility()";
+/// Both apps of `sleep.yaml` sleep: the pod of notes is frozen, and the pod of wiki is gone.
+const ARE_BOTH_ASLEEP: &str = "document.querySelectorAll('#apps .asleep').length === 2 \
+    && document.querySelector('.tile.asleep') && !document.querySelector('.tile[data-key^=wiki], .changing')";
 
 /// A running `minictl ui`, and the browser's way to it.
 struct ServedPage {
@@ -118,11 +121,17 @@ async fn chromium_shows_a_cluster_from_empty_to_broken_and_lets_no_stranger_in()
     save_all_looks(&tab, "empty").await;
 
     // The page follows without a reload.
+    tab.go(&page.url("/?namespace=shop")).await;
+    tab.until_text("main", &["The cluster has no namespace shop"]).await;
     run(&cluster, "create namespace shop");
+    tab.until_text("main", &["Nothing runs here yet"]).await;
+    tab.go(&page.url("/")).await;
+    tab.until_text("#welcome", &["Nothing runs here yet"]).await;
     create_in(&cluster, "shop", &example("shop.yaml")).await;
     run(&cluster, "expose deployment/shop --host shop.home.internal -n shop");
     create_in(&cluster, "default", &example("sleep.yaml").replace("after: 10s", "after: 3s")).await;
     tab.until_text("#apps", &["3 of 3 ready", "https://shop.home.internal/", "asleep"]).await;
+    tab.until(ARE_BOTH_ASLEEP).await;
     tab.until(IS_ALL_WELL).await;
     save_all_looks(&tab, "healthy").await;
 
@@ -188,7 +197,7 @@ async fn the_keyboard_leads_to_an_app_and_a_pod(tab: &BrowserTab<'_>) {
 async fn a_refresh_keeps_the_users_place(cluster: &Cluster, tab: &BrowserTab<'_>) {
     tab.resize((LAPTOP.0, 300)).await;
     tab.run(
-        "document.querySelector('#apps a').focus(); getSelection().selectAllChildren(document.querySelector('h1'))",
+        "document.querySelector('#apps a').focus(); getSelection().selectAllChildren(document.querySelector('main h1'))",
     )
     .await;
     tab.run("window.focused = document.activeElement; scrollTo(0, 40)").await;
@@ -210,7 +219,7 @@ async fn looking_wakes_no_app(cluster: &Cluster, page: &ServedPage, tab: &Browse
         cluster.until_said(&["why", &format!("deployment/{app}")], "sleeping since").await;
         let before = run(cluster, &condition);
         tab.go(&page.url(&format!("/app?namespace=default&kind=deployment&name={app}"))).await;
-        tab.until_text("h1", &[app]).await;
+        tab.until_text("main h1", &[app]).await;
         tab.until_text("#why", &["sleeping since"]).await;
         save(tab, &format!("asleep-{app}")).await;
         assert!(before.contains("True") && run(cluster, &condition) == before, "{app}: {before}");
@@ -231,7 +240,7 @@ async fn hostile_text_stays_text(cluster: &Cluster, page: &ServedPage, tab: &Bro
     let name = pods.expect("listed").items[0].name().to_owned();
     for heading in ["pod", "deleted pod"] {
         tab.go(&page.url(&format!("/pod?namespace=default&name={name}"))).await;
-        tab.until_text("h1", &[heading]).await;
+        tab.until_text("main h1", &[heading]).await;
         tab.until_text("#log", &[MARKUP, r"\u{202e}"]).await;
         assert_eq!(tab.run(has_no_markup).await, true);
         save_all_looks(tab, &format!("hostile-{}", heading.replace(' ', "-"))).await;
@@ -241,7 +250,7 @@ async fn hostile_text_stays_text(cluster: &Cluster, page: &ServedPage, tab: &Bro
 
 async fn strangers_get_nothing(browser: &Browser, page: &mut ServedPage) {
     let tab = browser.open(&page.url("/?namespace=shop")).await;
-    tab.until_text("h1", &["shop"]).await;
+    tab.until_text("main h1", &["shop"]).await;
     let token = tab.run("localStorage.token").await;
 
     let (site, address) = browser.listen();
@@ -293,7 +302,7 @@ async fn a_team_sees_only_its_namespace(cluster: &Cluster, browser: &Browser) {
     let tab = browser.open(&ending.url_with_key()).await;
     tab.until_text("main", &["shop namespace", "4 of 4 ready", "may not read the nodes"]).await;
     tab.until(IS_ALL_WELL).await;
-    assert_eq!(tab.run("/hostile|notes|wiki/.test(document.body.innerHTML)").await, false);
+    assert_eq!(tab.run(r"/hostile|\bnotes|wiki/.test(document.body.innerHTML)").await, false);
     save_all_looks(&tab, "team").await;
     ending.process.kill().await.expect("ended");
     tab.until_text("body", &["minictl ui does not answer", "4 of 4 ready"]).await;
@@ -302,7 +311,7 @@ async fn a_team_sees_only_its_namespace(cluster: &Cluster, browser: &Browser) {
 
     let page = ServedPage::start(browser, variable).await;
     tab.go(&page.url(&format!("/app?namespace=default&kind=deployment&name=hostile#key={}", page.key))).await;
-    tab.until_text("h1", &["Not allowed"]).await;
+    tab.until_text("main h1", &["Not allowed"]).await;
     tab.go(&page.url("/")).await;
     tab.until(IS_ALL_WELL).await;
     run(cluster, "delete serviceaccount anna -n shop");
@@ -339,7 +348,7 @@ async fn chromium_sums_up_5000_pods() {
     save_all_looks(&tab, "5000-pods").await;
     for (view, name) in [("/?node=node-7", "node-7"), ("/app?namespace=default&kind=deployment&name=app-3", "app-3")] {
         tab.go(&page.url(view)).await;
-        tab.until_text("h1", &[name]).await;
+        tab.until_text("main h1", &[name]).await;
         save(&tab, &format!("5000-pods-{name}")).await;
     }
     assert_eq!(browser.take_complaints().await, [""; 0]);

@@ -4,7 +4,7 @@ use minipod_client::SERVER_VARIABLE;
 use minipod_tests::cluster::example;
 
 use super::browser::Browser;
-use super::{ServedPage, create_in, hasty_cluster, run, save};
+use super::{ARE_BOTH_ASLEEP, ServedPage, create_in, hasty_cluster, run, save};
 
 #[tokio::test(flavor = "multi_thread")]
 async fn the_examples_with_one_problem_make_a_picture() {
@@ -28,7 +28,7 @@ async fn the_examples_with_one_problem_make_a_picture() {
     tab.until_text("#problems", &["deployment/mailer"]).await;
     tab.until("document.querySelectorAll('.problem').length === 1 && document.querySelector('.node.good rect.used')")
         .await;
-    tab.until("document.querySelectorAll('#apps .asleep').length === 2 && !document.querySelector('.changing')").await;
+    tab.until(&format!("{ARE_BOTH_ASLEEP} && document.querySelector('.named .failing')")).await;
     save(&tab, "picture").await;
     cluster.local.stop().expect("taken down");
 }

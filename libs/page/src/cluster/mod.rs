@@ -70,6 +70,21 @@ impl<'a> ClusterShare<'a> {
         rows.retain(|row| self.node.is_none() || row.route.as_ref().is_none_or(|route| routes.contains(route)));
         rows
     }
+
+    /// Whether the picture shows a pod or a node in trouble that none of the problems leads to.
+    fn has_unlisted_fault(&self, rows: &[&ProblemRow]) -> bool {
+        let listed: BTreeSet<&PageRoute> = rows.iter().filter_map(|row| row.route.as_ref()).collect();
+        let has_node = |name: &str| listed.contains(&PageRoute::Node(name.to_owned()));
+        let has_pod = |pod: &PodTile| {
+            has_node(&pod.node)
+                || listed.contains(&PageRoute::pod(&pod.namespace, &pod.name))
+                || pod.app.clone().is_some_and(|app| listed.contains(&PageRoute::App(app)))
+        };
+        let is_shown = |name: &str| !self.is_filtered() || self.node == Some(name);
+        let mut nodes = self.view.nodes.shown().into_iter().flatten();
+        nodes.any(|node| node.state.health == Health::Failing && is_shown(&node.name) && !has_node(&node.name))
+            || self.pods.iter().any(|pod| pod.state.health.is_trouble() && !has_pod(pod))
+    }
 }
 
 /// The view of the cluster. The routes of a namespace and of a node show their share of it.
@@ -116,16 +131,17 @@ fn verdict(frame: &PageFrame, share: &ClusterShare, report: &ProblemReport) -> M
     };
     let is_certain = frame.outage.is_none() && report.doubts.is_empty() && report.left_out == 0;
     let is_whole = !share.is_filtered() && share.view.only_namespaces.is_empty();
+    let delay = (report.left_out == 0 && share.has_unlisted_fault(&rows))
+        .then_some("A fault of a pod or a node becomes a problem only when it lasts.");
     html! {
         @if !rows.is_empty() {
             (problems::list(rows, left_out))
+            @if let Some(delay) = delay { p.note { (delay) } }
         } @else {
             @if is_certain {
                 p.card.all-well {
                     (state(Health::Good, if is_whole { "No problems" } else { "No problems here" }))
-                    @if share.pods.iter().any(|pod| pod.state.health.is_trouble()) {
-                        " " span.quiet { "A pod's trouble becomes a problem when it lasts." }
-                    }
+                    @if let Some(delay) = delay { " " span.quiet { (delay) } }
                 }
             }
             // The style shows this sentence instead of the one above while minictl does not answer.
@@ -174,7 +190,7 @@ fn first_steps(share: &ClusterShare) -> Markup {
     let steps = [
         ("Start a web server", format!("minictl create deployment web --image=nginx{flag}")),
         ("Apply Kubernetes' manifests", format!("minictl apply -f app.yaml{flag}")),
-        ("Run a compose file", "minictl compose up".to_owned()),
+        ("Run a compose file", format!("minictl compose up{flag}")),
     ];
     let lacks_nodes = matches!(&share.view.nodes, ViewPart::Shown(nodes) if nodes.is_empty());
     html! {

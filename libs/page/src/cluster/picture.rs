@@ -40,6 +40,10 @@ pub(super) fn nodes(share: &ClusterShare) -> Markup {
     let view = share.view;
     let (waiting, nodes) = by_node(share);
     let (boxes, rest) = nodes.split_at(nodes.len().min(MAX_BOXES));
+    let of_pods = boxes.iter().filter(|node| node.facts.is_some_and(|facts| facts.is_use_of_pods));
+    let of_pods = Vec::from_iter(of_pods.map(|node| node.name));
+    let is_of_machine = |facts: &NodeBox| !facts.is_use_of_pods && facts.memory_bytes.used.is_some();
+    let are_all_of_pods = !of_pods.is_empty() && !boxes.iter().any(|node| node.facts.is_some_and(is_of_machine));
     let body = html! {
         @if view.nodes.shown().is_some_and(Vec::is_empty) {
             p.absent { "The cluster has no node yet. This command prints the line that adds a machine: "
@@ -64,8 +68,13 @@ pub(super) fn nodes(share: &ClusterShare) -> Markup {
         }
         @if !share.pods.is_empty() {
             p.note.legend {
-                span { "A tile is a pod. Its size shows its memory." }
-                @if boxes.iter().any(|node| node.facts.is_some_and(|facts| facts.memory_bytes.requested.is_some())) {
+                span { "A tile is a pod. Its size shows the memory that it requests or uses." }
+                @if are_all_of_pods {
+                    " " span { "A bar shows the use of the pods, not of the machine." }
+                } @else if !of_pods.is_empty() {
+                    " " span { "The bars of " (of_pods.join(", ")) " show the use of the pods, not of the machine." }
+                }
+                @if boxes.iter().any(|node| node.facts.is_some_and(has_mark)) {
                     " " span { "The mark on a bar shows how much the pods request." }
                 }
             }
@@ -76,6 +85,7 @@ pub(super) fn nodes(share: &ClusterShare) -> Markup {
             format!("minictl get pods -o wide {}", share.namespace_flag())
         }
         Some(node) => format!("minictl describe node {}", word(node)),
+        None if are_all_of_pods => "minictl top pods -A".to_owned(),
         None => "minictl top nodes".to_owned(),
     };
     section("nodes", if share.node.is_some() { "Pods" } else { "Nodes" }, &same_command, body)
@@ -126,6 +136,15 @@ fn node_box(node: &NodeWithPods, is_alone: bool, are_pods_known: bool) -> Markup
     }
 }
 
+/// A mark at zero would look like a flaw of the bar.
+fn mark(gauge: NodeGauge) -> Option<u64> {
+    gauge.requested.filter(|requested| *requested > 0)
+}
+
+fn has_mark(node: &NodeBox) -> bool {
+    mark(node.cpu_millis).or(mark(node.memory_bytes)).is_some()
+}
+
 fn gauge(title: &str, gauge: NodeGauge, amount: fn(u64) -> String) -> Markup {
     let NodeGauge { capacity, requested, used } = gauge;
     let requests = requested.map(|requested| format!("The pods request {}.", amount(requested)));
@@ -136,7 +155,7 @@ fn gauge(title: &str, gauge: NodeGauge, amount: fn(u64) -> String) -> Markup {
                     span.quiet { (title) } " "
                     span {
                         @if let Some(used) = used {
-                            strong { (format!("{:.0}%", used as f64 * 100.0 / capacity as f64)) }
+                            strong { (text::share(used, capacity)) }
                         } @else {
                             span aria-hidden="true" { "?" } span.unseen { "an unknown part" }
                         }
@@ -144,7 +163,7 @@ fn gauge(title: &str, gauge: NodeGauge, amount: fn(u64) -> String) -> Markup {
                     }
                     @if let Some(requests) = &requests { span.unseen { ". " (requests) } }
                 }
-                (bar(used, requested, capacity))
+                (bar(used, mark(gauge), capacity))
             }
         }
     }

@@ -30,7 +30,9 @@ pub(super) struct TileLimits {
 /// Shows each pod once. With `names_all`, a pod needs no trouble to get a line.
 pub(super) fn pods(pods: &[&PodTile], limits: TileLimits, names_all: bool) -> Markup {
     let mut pods = pods.to_vec();
-    pods.sort_by_key(|pod| (pod.state.health.urgency(), &pod.namespace, &pod.app, natural_order(&pod.name)));
+    pods.sort_by_key(|pod| {
+        (pod.state.health.urgency(), &pod.namespace, pod.app.as_ref().map(app_order), natural_order(&pod.name))
+    });
     let named = pods.iter().take(limits.named).take_while(|pod| names_all || pod.state.health.is_trouble()).count();
     let (named, rest) = pods.split_at(named);
     html! {
@@ -43,6 +45,11 @@ pub(super) fn pods(pods: &[&PodTile], limits: TileLimits, names_all: bool) -> Ma
             }
         }
     }
+}
+
+/// The order of the table of the apps.
+fn app_order(app: &AppName) -> (&str, (&str, usize, &str), &str) {
+    (&app.namespace, natural_order(&app.name), &app.kind)
 }
 
 fn href(pod: &PodTile) -> String {
@@ -102,7 +109,7 @@ fn stacks(pods: &[&PodTile], limit: usize) -> Markup {
         *counts.entry((pod.app.as_ref(), pod.state.health)).or_default() += 1;
     }
     let mut stacks = Vec::from_iter(counts);
-    stacks.sort_by_key(|((app, health), count)| (app.is_none(), health.urgency(), Reverse(*count)));
+    stacks.sort_by_key(|((app, health), count)| (app.is_none(), health.urgency(), Reverse(*count), app.map(app_order)));
     let of_apps = stacks.iter().take(limit).take_while(|((app, _), _)| app.is_some()).count();
     let mut others = BTreeMap::<Health, usize>::new();
     for ((_, health), count) in stacks.split_off(of_apps) {

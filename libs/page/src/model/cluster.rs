@@ -59,6 +59,8 @@ pub struct NodeBox {
     pub name: String,
     /// The column STATUS of `get nodes`.
     pub state: StateText,
+    /// Whether the gauges have the use of the node's pods. Otherwise they have the use of the whole machine.
+    pub is_use_of_pods: bool,
     /// The CPU, in thousandths of a core.
     pub cpu_millis: NodeGauge,
     /// The memory.

@@ -39,7 +39,7 @@ fn choices(view: &PodView) -> Markup {
                         PageRoute::Pod { namespace, name, gone_uid, container: container.clone(), is_previous };
                     @let is_shown = *container == view.log.container && is_previous == view.log.is_previous;
                     a href={ (route.href()) "#log" } aria-current=[is_shown.then_some("page")] title=(container) {
-                        (container) @if is_previous { ", previous run" }
+                        @if is_previous { "previous run of " } (container)
                     }
                 }
             }

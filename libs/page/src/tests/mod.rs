@@ -32,6 +32,10 @@ fn overview(view: &ClusterView) -> String {
     cluster_view(&PLAIN.frame(), view, &PageRoute::Cluster)
 }
 
+fn in_shop(view: &ClusterView) -> String {
+    cluster_view(&PLAIN.frame(), view, &PageRoute::Namespace("shop".to_owned()))
+}
+
 /// The number before a text, such as 1,200 in `1,200 pods`.
 fn number_before(html: &str, text: &str) -> usize {
     let before = html.split_once(text).unwrap_or_else(|| panic!("no {text:?}")).0;
@@ -170,7 +174,8 @@ fn all_is_well_only_if_that_is_known() {
         (with(ViewPart::Loading), "data-loading"),
         (with(ViewPart::NotAllowed), "may not read the problems"),
         (with(ViewPart::Failed("too old".to_owned())), "could not read the problems: too old"),
-        (with(Shown(doubted)), "incomplete: no majority"),
+        (with(Shown(doubted.clone())), "incomplete: no majority"),
+        (in_shop(&ClusterView { problems: Shown(doubted), ..PLAIN.healthy() }), "incomplete: no majority"),
         (with(Shown(cut)), "not known"),
         (cluster_view(&stale, &PLAIN.healthy(), &PageRoute::Cluster), "cannot read the cluster"),
     ] {
@@ -178,6 +183,42 @@ fn all_is_well_only_if_that_is_known() {
     }
     let unread = overview(&ClusterView { apps: Shown(vec![]), pods: ViewPart::NotAllowed, ..PLAIN.healthy() });
     assert!(!unread.contains("Nothing runs") && !unread.contains("0 pods"));
+}
+
+#[test]
+fn a_fault_that_is_no_problem_yet_gets_a_line() {
+    let node = |name: &str| ProblemRow { route: Some(PageRoute::Node(name.to_owned())), ..ProblemRow::default() };
+    for (is_node_lost, is_pod_failing) in [(false, false), (true, false), (false, true)] {
+        for (rows, is_listed) in [(vec![], false), (vec![node("other")], false), (vec![node("node-a")], true)] {
+            let problems = Shown(ProblemReport { rows, ..ProblemReport::default() });
+            let mut view = ClusterView { problems, ..PLAIN.healthy() };
+            let (Shown(pods), Shown(nodes)) = (&mut view.pods, &mut view.nodes) else { panic!("a whole sample") };
+            nodes[0].state.health = if is_node_lost { Health::Failing } else { Health::Good };
+            pods.extend(is_pod_failing.then(|| PLAIN.tile("z/job/a", "1", "node-a", 1, (Health::Failing, "Error"))));
+            assert_eq!(overview(&view).contains("only when it lasts"), (is_node_lost || is_pod_failing) && !is_listed);
+        }
+    }
+}
+
+#[test]
+fn the_bars_say_when_they_lack_the_rest_of_the_machine() {
+    for (count, command, legend) in
+        [(0, "nodes", None), (1, "nodes", Some("bars of node-a")), (9, "pods", Some("A bar"))]
+    {
+        let mut view = PLAIN.healthy();
+        let Shown(nodes) = &mut view.nodes else { panic!("a whole sample") };
+        nodes.iter_mut().take(count).for_each(|node| node.is_use_of_pods = true);
+        let text = words(&overview(&view));
+        assert!(text.contains(&format!("minictl top {command}")), "{text}");
+        assert!(legend.map_or(!text.contains("not of the machine"), |legend| text.contains(legend)), "{text}");
+    }
+}
+
+#[test]
+fn the_first_steps_of_a_namespace_stay_in_it() {
+    let html = in_shop(&ClusterView { pods: Shown(vec![]), apps: Shown(vec![]), ..PLAIN.healthy() });
+    let commands = values(&html, "data-copy");
+    assert!(commands.len() > 3 && commands.iter().all(|command| command.ends_with(" -n shop")), "{commands:?}");
 }
 
 #[test]

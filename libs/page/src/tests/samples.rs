@@ -51,6 +51,7 @@ impl Samples {
         NodeBox {
             name: self.text(name),
             state: self.state(Good, "Ready"),
+            is_use_of_pods: false,
             cpu_millis: gauge(cores * 1_000, percent / 2),
             memory_bytes: gauge(gib * 1_024 * MIB, percent),
         }

@@ -47,6 +47,7 @@ fn a_name_stays_one_value_of_an_address() {
 fn figures_are_short() {
     assert_eq!([0, 999, 1_005, 1_234_567].map(number), ["0", "999", "1,005", "1,234,567"]);
     assert_eq!([0, 1_536, 100 << 20, 2 << 30].map(memory), ["0 B", "1.5 KiB", "100 MiB", "2 GiB"]);
+    assert_eq!([0, 1, 10, 1_200].map(|part| share(part, 1_000)), ["0%", "<1%", "1%", "120%"]);
     assert_eq!([0, 999, 1_000, 1_500, 16_000].map(cpu), ["0m", "999m", "1 core", "1.5 cores", "16 cores"]);
     assert_eq!([-1.0, 0.44, 2_140.0, 840_000.0, 3e10].map(duration), ["0 ms", "0.4 ms", "2.1 s", "14 min", "347 d"]);
 }

@@ -13,9 +13,9 @@ use minipod_proto::{Kind, Resource, kept_logs};
 use super::addresses::{self, AddressIndex};
 use super::board::CallPace;
 use super::pods::{NodeSummary, PodSummary};
-use super::problems;
 use super::sources::{ViewSources, items_of, map_part, merged, required};
 use super::workloads::{AppIndex, AppSummary};
+use super::{problems, release};
 use crate::commands::{why, why_claims};
 use crate::connection::Connection;
 use crate::error::CliError;
@@ -62,17 +62,14 @@ pub async fn view(look: &ViewSources<'_>, name: &AppName) -> Result<AppView, Pag
         Some(PageRoute::Node(node)) => items_of(&pods).iter().any(|own| own.tile.node == *node),
         _ => problems::app_of(row) == Some(name),
     });
-    let own_problems = problems.iter().filter(|row| problems::app_of(row).is_some());
+    let worst = problems::worst_by_app(&problems);
     Ok(AppView {
         name: name.clone(),
-        state: StateText::new(
-            own_problems.map(problems::health_of).fold(app.state.health, Health::min),
-            &app.state.text,
-        ),
+        state: problems::app_state(&app.state, worst.get(name).copied()),
         problems,
         why,
         addresses,
-        release: ViewPart::Shown(app.release()),
+        release: ViewPart::Shown(release::facts(&app.object, apps.revisions_of(name))),
         helpers: map_part(&pods, |pods| helpers(pods)),
         sleep: ViewPart::Shown(why_sleep::of_workload(&app.object.to_json()["status"], look.now)),
         claims,

@@ -53,7 +53,10 @@ pub struct CallFailure {
 impl From<CliError> for CallFailure {
     fn from(error: CliError) -> CallFailure {
         let is_denied = matches!(error, CliError::Client(ClientError::Denied { .. }));
-        CallFailure { is_denied, reason: error.sentence() }
+        // The error of a call begins with its operation. The page has its own words for the part that is missing.
+        let sentence = error.sentence();
+        let cause = sentence.split_once(": ").filter(|_| matches!(error, CliError::Client(_)));
+        CallFailure { is_denied, reason: cause.map_or(sentence.as_str(), |(_, cause)| cause).to_owned() }
     }
 }
 
@@ -238,6 +241,14 @@ mod tests {
     use tokio::task::{LocalSet, yield_now};
 
     use super::*;
+
+    #[test]
+    fn the_reason_of_a_failure_lacks_the_name_of_the_call() {
+        let operation = minipod_client::Operation::new("get", "Pod shop/web");
+        let error = ClientError::Unavailable { operation, message: "the store: no majority".to_owned() };
+        assert_eq!(CallFailure::from(CliError::from(error)).reason, "the store: no majority");
+        assert_eq!(CallFailure::from(CliError::FailedWithoutHint("a: b".to_owned())).reason, "a: b");
+    }
 
     #[tokio::test]
     async fn a_call_that_hangs_delays_no_view_and_then_fails() {

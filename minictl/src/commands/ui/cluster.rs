@@ -4,10 +4,9 @@ use std::collections::BTreeMap;
 use std::rc::Rc;
 
 use minipod_page::{
-    AppName, AppRow, ClusterView, Health, NodeBox, NodeGauge, PageNotice, PageRoute, PodTile, ProblemReport,
-    ProblemRow, StateText, ViewPart,
+    AppRow, ClusterView, Health, NodeBox, NodeGauge, PageNotice, PageRoute, PodTile, ProblemReport, StateText, ViewPart,
 };
-use minipod_proto::v1::{Amounts, PersistentVolumeClaim, Time, UsageReport, UsageRequest};
+use minipod_proto::v1::{Amounts, NodeUsage, PersistentVolumeClaim, Time, UsageReport, UsageRequest};
 use minipod_proto::{Kind, Resource};
 
 use super::addresses::AddressIndex;
@@ -45,6 +44,11 @@ pub async fn view(look: &ViewSources<'_>, route: &PageRoute) -> Result<ClusterVi
     {
         return Err(PageNotice::NotAllowed(format!("the pods of the namespace {namespace}")));
     }
+    if let PageRoute::Namespace(namespace) = route
+        && !items_of(&pods).iter().any(|pod| pod.tile.namespace == *namespace)
+    {
+        check_namespace(look, namespace).await?;
+    }
     let (node_usage, pod_usage) = tokio::join!(
         measure(look, Kind::Node, items_of(&nodes).len()),
         measure(look, Kind::Pod, if has_all_pods { items_of(&pods).len() } else { 0 }),
@@ -64,18 +68,21 @@ pub async fn view(look: &ViewSources<'_>, route: &PageRoute) -> Result<ClusterVi
         lacks_alarm_target: list.lacks_alarm_target,
     });
 
-    let worst = worst_problems(problems.shown().map_or(&[], |report| &report.rows));
+    let worst = problems::worst_by_app(problems.shown().map_or(&[], |report| &report.rows));
     let routes = items_of(&ingresses).iter().map(Rc::as_ref);
     let addresses = AddressIndex::new(items_of(&services), routes, look.sources.site_ports);
     let claims: ClaimsByName<'_> =
         items_of(&claims).iter().map(|claim| ((claim.namespace(), claim.name()), &**claim)).collect();
-    let rows = items_of(&workloads).iter().filter_map(|workload| workload.app.as_ref()).map(|app| AppRow {
-        name: app.name.clone(),
-        health: app.state.health.min(worst.get(&app.name).copied().unwrap_or_default()),
-        state: app.state.text.clone(),
-        urls: addresses.outer(app).into_iter().map(|address| address.url).collect(),
-        sleep: app.sleep_setting(),
-        backup: oldest_backup(app, &claims, look.now),
+    let rows = items_of(&workloads).iter().filter_map(|workload| workload.app.as_ref()).map(|app| {
+        let state = problems::app_state(&app.state, worst.get(&app.name).copied());
+        AppRow {
+            name: app.name.clone(),
+            health: state.health,
+            state: state.text,
+            urls: addresses.outer(app).into_iter().map(|address| address.url).collect(),
+            sleep: app.sleep_setting(),
+            backup: oldest_backup(app, &claims, look.now),
+        }
     });
     Ok(ClusterView {
         apps: map_part(&workloads, |_| rows.collect()),
@@ -99,13 +106,20 @@ async fn measure(look: &ViewSources<'_>, kind: Kind, count: usize) -> Rc<UsageRe
     }
 }
 
-fn worst_problems(rows: &[ProblemRow]) -> BTreeMap<AppName, Health> {
-    let mut worst = BTreeMap::<AppName, Health>::new();
-    for (row, app) in rows.iter().filter_map(|row| Some((row, problems::app_of(row)?))) {
-        let health = worst.entry(app.clone()).or_default();
-        *health = problems::health_of(row).min(*health);
+/// Fails if the API server says that the namespace does not exist. A login may lack the right to ask.
+async fn check_namespace(look: &ViewSources<'_>, namespace: &str) -> Result<(), PageNotice> {
+    let (client, name) = (look.sources.connection.client.clone(), namespace.to_owned());
+    let call = async move {
+        match client.get_object(Kind::Namespace, "", &name).await {
+            Err(error) if error.is_not_found() => Ok(false),
+            found => found.map(|_| true).map_err(CliError::from),
+        }
+    };
+    match look.part(look.boards.namespace_exists.ask(namespace.to_owned(), CallPace::QUICK, call).await) {
+        ViewPart::Loading => Err(PageNotice::Loading),
+        ViewPart::Shown(exists) if !*exists => Err(PageNotice::NotFound(format!("namespace {namespace}"))),
+        _ => Ok(()),
     }
-    worst
 }
 
 fn oldest_backup(app: &AppSummary, claims: &ClaimsByName<'_>, now: Time) -> StateText {
@@ -131,17 +145,29 @@ fn boxes(nodes: &[Rc<NodeSummary>], all_pods: Option<&[Rc<PodSummary>]>, usage: 
     let boxes = nodes.iter().map(|node| {
         let requested = all_pods.map(|_| requests.get(node.name.as_str()).copied().unwrap_or_default());
         let is_empty = all_pods.is_some() && !requests.contains_key(node.name.as_str());
-        let used = use_of(node, is_empty, usage);
+        let [machine, pods] = usage.map(|report| report.nodes.iter().find(|usage| usage.node == node.name));
+        let whole = machine.and_then(|machine| machine.capacity);
+        // The nodes of `minictl up` offer only a small part of their machine, so the machine's use says little.
+        let is_use_of_pods = whole.is_some_and(|whole| node.allocatable.memory_bytes < whole.memory_bytes / 2);
+        let (capacity, used) = match whole {
+            None => (node.allocatable, None),
+            Some(_) if is_use_of_pods => (node.allocatable, use_of_pods(pods, is_empty)),
+            Some(whole) => (
+                NodeAmounts { cpu_millis: whole.cpu_micros / 1_000, memory_bytes: whole.memory_bytes },
+                machine.and_then(|machine| machine.used),
+            ),
+        };
         NodeBox {
             name: node.name.clone(),
             state: node.state.clone(),
+            is_use_of_pods,
             cpu_millis: NodeGauge {
-                capacity: node.allocatable.cpu_millis,
+                capacity: capacity.cpu_millis,
                 requested: requested.map(|sum| sum.cpu_millis),
-                used: used.map(|used| used.cpu_micros / 1_000),
+                used: used.map(|used| used.cpu_micros.div_ceil(1_000)),
             },
             memory_bytes: NodeGauge {
-                capacity: node.allocatable.memory_bytes,
+                capacity: capacity.memory_bytes,
                 requested: requested.map(|sum| sum.memory_bytes),
                 used: used.map(|used| used.memory_bytes),
             },
@@ -150,13 +176,8 @@ fn boxes(nodes: &[Rc<NodeSummary>], all_pods: Option<&[Rc<PodSummary>]>, usage: 
     boxes.collect()
 }
 
-/// The use of a node's machine. A node that offers only a small part of its machine, as those of `minictl up` do, gets
-/// the use of its pods instead.
-fn use_of(node: &NodeSummary, is_empty: bool, reports: [&UsageReport; 2]) -> Option<Amounts> {
-    let [machine, pods] = reports.map(|report| report.nodes.iter().find(|usage| usage.node == node.name));
-    if node.allocatable.memory_bytes >= machine?.capacity?.memory_bytes / 2 {
-        return machine?.used;
-    }
+/// The use of a node's pods.
+fn use_of_pods(pods: Option<&NodeUsage>, is_empty: bool) -> Option<Amounts> {
     let mut sum = Amounts::default();
     if !is_empty {
         for used in pods.filter(|pods| pods.problem.is_empty())?.containers.iter().filter_map(|usage| usage.used) {

@@ -9,7 +9,7 @@
 //! cluster, app, pod               gather the facts of one view; `minipod_page` makes its HTML
 //! sources    everything that the views read from the API server
 //! board      runs the calls in the background, and keeps their last answers
-//! pods, workloads, addresses, problems   turn objects into the facts of the page
+//! pods, workloads, release, addresses, problems   turn objects into the facts of the page
 //! ```
 //!
 //! All tasks run on one thread, so they share their data without locks.
@@ -23,6 +23,7 @@ mod keys;
 mod pod;
 mod pods;
 mod problems;
+mod release;
 mod route;
 mod server;
 mod sources;

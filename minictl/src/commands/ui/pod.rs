@@ -127,7 +127,7 @@ async fn sample(connection: Connection, pod: Rc<Pod>, histories: Rc<UsageHistori
         UsageRequest { namespace: pod.namespace().into(), name: pod.name().into(), ..UsageRequest::default() };
     for node in connection.client.usage(Kind::Pod, request).await?.nodes {
         if !node.problem.is_empty() {
-            return Err(CliError::FailedWithoutHint(format!("node {}: {}", node.node, node.problem)));
+            return Err(CliError::FailedWithoutHint(node.problem));
         }
         for (container, used) in node.containers.iter().filter_map(|usage| Some((&usage.container, usage.used?))) {
             let sample =

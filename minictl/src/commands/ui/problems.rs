@@ -1,6 +1,8 @@
 //! Turns the list of problems into the rows of the page, and finds the app of each problem.
 
-use minipod_page::{AppName, Health, PageRoute, ProblemRow};
+use std::collections::BTreeMap;
+
+use minipod_page::{AppName, Health, PageRoute, ProblemRow, StateText};
 use minipod_proto::Kind;
 use minipod_proto::v1::{Problem, ProblemList};
 
@@ -47,7 +49,44 @@ pub fn app_of(row: &ProblemRow) -> Option<&AppName> {
     if let Some(PageRoute::App(app)) = &row.route { Some(app) } else { None }
 }
 
-/// An app with this problem is no better than the result.
-pub fn health_of(row: &ProblemRow) -> Health {
-    if row.is_critical { Health::Failing } else { Health::Warning }
+/// The worst problem of each app.
+pub fn worst_by_app(rows: &[ProblemRow]) -> BTreeMap<&AppName, &ProblemRow> {
+    let mut worst = BTreeMap::new();
+    for (row, app) in rows.iter().filter_map(|row| Some((row, app_of(row)?))) {
+        let known = worst.entry(app).or_insert(row);
+        if row.is_critical && !known.is_critical {
+            *known = row;
+        }
+    }
+    worst
+}
+
+/// An app is no better than its worst problem. If the app's own words tell of no trouble, they get the problem's.
+pub fn app_state(own: &StateText, worst: Option<&ProblemRow>) -> StateText {
+    let Some(problem) = worst else { return own.clone() };
+    let health = own.health.min(if problem.is_critical { Health::Failing } else { Health::Warning });
+    match problem.kind.as_str() {
+        _ if own.health <= Health::Warning => StateText::new(health, &own.text),
+        "JobFailed" => StateText::new(health, format!("last run failed, {}", own.text)),
+        kind => StateText::new(health, format!("{}, {kind}", own.text)),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_sign_of_a_problem_comes_with_words_that_explain_it() {
+        use Health::{Failing, Good, Neutral, Warning};
+        for (own, kind, is_critical, expected) in [
+            ((Neutral, "suspended"), "JobFailed", false, (Warning, "last run failed, suspended")),
+            ((Good, "1 of 1 ready"), "PodOutOfMemory", false, (Warning, "1 of 1 ready, PodOutOfMemory")),
+            ((Warning, "0 of 1 ready"), "PodCrashing", true, (Failing, "0 of 1 ready")),
+        ] {
+            let problem = ProblemRow { kind: kind.to_owned(), is_critical, ..ProblemRow::default() };
+            let [own, expected] = [own, expected].map(|(health, text)| StateText::new(health, text));
+            assert_eq!(app_state(&own, Some(&problem)), expected);
+        }
+    }
 }

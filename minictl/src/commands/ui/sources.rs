@@ -43,6 +43,7 @@ pub struct PageBoards {
     user: AnswerBoard<String>,
     problems: AnswerBoard<ProblemList>,
     why: AnswerBoard<String>,
+    pub namespace_exists: AnswerBoard<bool>,
     pub usage: AnswerBoard<UsageReport>,
     pub http_routes: AnswerBoard<Vec<HostRoutes>>,
     pub certificates: AnswerBoard<StateText>,
@@ -186,12 +187,16 @@ impl PageSources {
     }
 }
 
+const REFUSED: &str = "the API server has refused the call";
+
 /// During an outage the page shows the old answers under its warning. Otherwise a failure replaces the old answer.
 fn part_of<T>(answer: LastAnswer<T>, has_outage: bool) -> ViewPart<Rc<T>> {
     match (answer.value, answer.failure) {
         (None, None) => ViewPart::Loading,
         (Some(value), failure) if failure.is_none() || has_outage => ViewPart::Shown(value),
         (_, Some(failure)) if failure.is_denied && !has_outage => ViewPart::NotAllowed,
+        // The denial may come from a login that has ended. Its advice about roles would then mislead.
+        (_, Some(failure)) if failure.is_denied => ViewPart::Failed(REFUSED.to_owned()),
         (_, failure) => ViewPart::Failed(failure.map(|failure| failure.reason).unwrap_or_default()),
     }
 }
@@ -345,7 +350,8 @@ mod tests {
             (Some(1), Some(true), false, ViewPart::NotAllowed),
             (Some(1), Some(false), true, shown.clone()),
             (Some(1), Some(true), true, shown),
-            (None, Some(true), true, failed),
+            (None, Some(false), true, failed),
+            (None, Some(true), true, ViewPart::Failed(REFUSED.to_owned())),
         ] {
             let failure = is_denied.map(|is_denied| CallFailure { is_denied, reason: "why".to_owned() });
             assert_eq!(part_of(LastAnswer { value: value.map(Rc::new), failure }, has_outage), expected);

@@ -4,20 +4,19 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 
 use minipod_api_types::{CronJob, DaemonSet, Deployment, ReplicaSet, ReplicationController, StatefulSet};
-use minipod_page::{AppName, Health, StateText, TitledFact};
-use minipod_proto::releases::ReleaseVerdict;
+use minipod_page::{AppName, Health, StateText};
 use minipod_proto::sleep::{CannotWake, Settings, Sleeping, State};
 use minipod_proto::v1::{Object, ObjectMeta};
 use minipod_proto::{Kind, Resource, claims, templates};
 
 use super::board::ObjectSummary;
+use super::release::RevisionSummary;
 use crate::fields;
 use crate::view::age;
 use crate::view::progress::{self, UpdateProgress};
 
 /// The kinds that replace their pods when their template changes.
-const ROLLING_KINDS: [Kind; 3] = [Kind::Deployment, Kind::StatefulSet, Kind::DaemonSet];
-const REVISION: &str = "deployment.kubernetes.io/revision";
+pub const ROLLING_KINDS: [Kind; 3] = [Kind::Deployment, Kind::StatefulSet, Kind::DaemonSet];
 
 /// Names a workload.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
@@ -45,6 +44,8 @@ pub struct WorkloadSummary {
     owner: Option<WorkloadName>,
     /// `None` for a workload with an owner.
     pub app: Option<AppSummary>,
+    /// Only a ReplicaSet with an owner has it.
+    revision: Option<RevisionSummary>,
 }
 
 /// An app.
@@ -62,8 +63,9 @@ impl ObjectSummary for WorkloadSummary {
         let (kind, meta) = (object.kind_of()?, object.meta());
         let name = WorkloadName { namespace: meta.namespace.clone(), kind, name: meta.name.clone() };
         let owner = WorkloadName::owner_of(meta);
+        let revision = (kind == Kind::ReplicaSet && owner.is_some()).then(|| RevisionSummary::new(&object));
         let app = owner.is_none().then(|| AppSummary::new(&name, object));
-        Some(WorkloadSummary { name, owner, app })
+        Some(WorkloadSummary { name, owner, app, revision })
     }
 }
 
@@ -84,27 +86,6 @@ impl AppSummary {
         let settings = Settings::read(&self.object.meta().annotations).ok().flatten();
         settings.map(|settings| format!("after {}", age::human(settings.after_s.into()))).unwrap_or_default()
     }
-
-    /// The revision, the images, and how far the pods have them.
-    pub fn release(&self) -> Vec<TitledFact> {
-        let meta = self.object.meta();
-        let revision =
-            meta.annotations.get(REVISION).map(|revision| TitledFact::new("Revision", Health::Neutral, revision));
-        let mut facts = Vec::from_iter(revision);
-        for container in &templates::pod_of(&self.object).unwrap_or_default().spec().containers {
-            facts.push(TitledFact::new(format!("Image of {}", container.name), Health::Neutral, &container.image));
-        }
-        if self.object.kind_of().is_some_and(|kind| ROLLING_KINDS.contains(&kind)) {
-            facts.push(match progress::of(&self.object) {
-                UpdateProgress::Done => TitledFact::new("Rollout", Health::Good, "complete"),
-                UpdateProgress::Going(state) => TitledFact::new("Rollout", Health::Changing, state),
-                UpdateProgress::Stuck(why) => TitledFact::new("Rollout", Health::Failing, format!("the app {why}")),
-            });
-        }
-        let verdict = ReleaseVerdict::of(meta).map(|verdict| verdict.phase.reason());
-        facts.extend(verdict.map(|phase| TitledFact::new("Guarded release", Health::Neutral, phase)));
-        facts
-    }
 }
 
 fn state(kind: Kind, object: &Object) -> StateText {
@@ -119,7 +100,8 @@ fn state(kind: Kind, object: &Object) -> StateText {
     ) {
         _ if CannotWake::while_down(status).is_some() => StateText::new(Health::Failing, "cannot wake"),
         (Some(State::WakeFailed), _) => StateText::new(Health::Failing, "cannot wake"),
-        (Some(State::Frozen | State::Stopped | State::FallingAsleep), _) => StateText::new(Health::Asleep, "asleep"),
+        (Some(State::Frozen | State::Stopped), _) => StateText::new(Health::Asleep, "asleep"),
+        (Some(State::FallingAsleep), _) => StateText::new(Health::Changing, "falling asleep"),
         (Some(State::Waking), _) => StateText::new(Health::Changing, "waking"),
         (_, Some(UpdateProgress::Stuck(_))) => StateText::new(Health::Warning, format!("{counts}, rollout stopped")),
         _ if wanted == 0 => StateText::new(Health::Neutral, "wants no pod"),
@@ -152,7 +134,7 @@ fn pod_counts(kind: Kind, object: &Object) -> Option<(i64, i64)> {
 
 fn cron_job_state(object: &Object) -> StateText {
     let spec = CronJob::of(object).spec;
-    let text = if spec.suspend { "suspended".to_owned() } else { format!("runs at {}", spec.schedule) };
+    let text = if spec.suspend { "suspended".to_owned() } else { format!("on the schedule {}", spec.schedule) };
     StateText::new(Health::Neutral, text)
 }
 
@@ -182,6 +164,12 @@ impl<'a> AppIndex<'a> {
 
     pub fn name_of(&self, workload: Option<&WorkloadName>) -> Option<AppName> {
         self.app_of(workload).map(|app| app.name.clone())
+    }
+
+    /// The revisions of a Deployment.
+    pub fn revisions_of(&self, app: &AppName) -> Vec<&'a RevisionSummary> {
+        let is_own = |set: &&WorkloadSummary| self.app_of(Some(&set.name)).is_some_and(|owner| owner.name == *app);
+        self.0.values().copied().filter(is_own).filter_map(|set| set.revision.as_ref()).collect()
     }
 
     /// The app of each claim, by the claim's namespace and name.
@@ -219,6 +207,7 @@ mod tests {
             (Kind::StatefulSet, pods(1, 2), Health::Warning, "1 of 2 ready"),
             (Kind::Deployment, json!({"conditions": late}), Health::Warning, "0 of 2 ready, rollout stopped"),
             (Kind::Deployment, json!({"conditions": sleep("Stopped")}), Health::Asleep, "asleep"),
+            (Kind::Deployment, json!({"conditions": sleep("FallingAsleep")}), Health::Changing, "falling asleep"),
             (Kind::Deployment, json!({"conditions": sleep("WakeFailed")}), Health::Failing, "cannot wake"),
             (Kind::Job, json!({"conditions": [{"type": "Failed", "status": "True"}]}), Health::Failing, "failed"),
         ] {

@@ -1,0 +1,129 @@
+//! The facts of an app's release: the revisions that its pods have, and the revision that they shall get.
+
+use minipod_api_types::ReplicaSet;
+use minipod_page::{Health, TitledFact};
+use minipod_proto::releases::{ReleasePhase, ReleaseVerdict};
+use minipod_proto::v1::Object;
+use minipod_proto::{Kind, templates};
+
+use super::workloads::ROLLING_KINDS;
+use crate::view::progress::{self, UpdateProgress};
+
+const REVISION: &str = "deployment.kubernetes.io/revision";
+
+/// The template of a workload.
+pub struct RevisionSummary {
+    name: String,
+    /// Only Deployments and their ReplicaSets have a number.
+    number: Option<u64>,
+    /// The name and the image of each container.
+    images: Vec<(String, String)>,
+    /// The pods of a ReplicaSet.
+    pods: i64,
+}
+
+impl RevisionSummary {
+    pub fn new(workload: &Object) -> RevisionSummary {
+        let (meta, pod) = (workload.meta(), templates::pod_of(workload).unwrap_or_default());
+        let is_set = workload.kind_of() == Some(Kind::ReplicaSet);
+        RevisionSummary {
+            name: meta.name.clone(),
+            number: meta.annotations.get(REVISION).and_then(|number| number.parse().ok()),
+            images: pod.spec().containers.iter().map(|it| (it.name.clone(), it.image.clone())).collect(),
+            pods: if is_set { ReplicaSet::of(workload).status.replicas } else { 0 },
+        }
+    }
+
+    fn facts(&self, title: &str, image_title: &str, remark: &str) -> Vec<TitledFact> {
+        let fact = |title: String, text: String| TitledFact::new(title, Health::Neutral, text);
+        let number = self.number.map(|number| fact(title.to_owned(), format!("{number}{remark}")));
+        let images = self.images.iter().map(|(name, image)| fact(format!("{image_title} of {name}"), image.clone()));
+        number.into_iter().chain(images).collect()
+    }
+}
+
+/// The earlier revisions that still serve come first. The cause of a failure is in the answer of `why`.
+pub fn facts(app: &Object, mut revisions: Vec<&RevisionSummary>) -> Vec<TitledFact> {
+    let (newest, verdict) = (RevisionSummary::new(app), ReleaseVerdict::of(app.meta()));
+    let failure = verdict.as_ref().filter(|verdict| verdict.phase.has_failed());
+    let progress = app.kind_of().filter(|kind| ROLLING_KINDS.contains(kind)).map(|_| progress::of(app));
+    // The good revision of a sleeping app has no pods.
+    let serves = |set: &RevisionSummary| set.pods > 0 || failure.is_some_and(|verdict| verdict.stable == set.name);
+    revisions.retain(|set| set.number != newest.number && serves(set));
+    revisions.sort_by_key(|set| set.number);
+
+    let mut facts = Vec::new();
+    for set in &revisions {
+        let pods = format!(", with {} pod{}", set.pods, if set.pods == 1 { "" } else { "s" });
+        facts.extend(set.facts("Revision", "Image", &pods));
+    }
+    facts.extend(match &progress {
+        _ if failure.is_some() => newest.facts("Failed revision", "Its image", ""),
+        _ if !revisions.is_empty() => newest.facts("New revision", "Its image", ""),
+        // Without ReplicaSets, the page does not know the images of the pods that are not updated yet.
+        Some(UpdateProgress::Going(_) | UpdateProgress::Stuck(_)) if app.kind_of() != Some(Kind::Deployment) => {
+            newest.facts("Revision", "Wanted image", "")
+        }
+        _ => newest.facts("Revision", "Image", ""),
+    });
+    facts.extend(progress.map(|progress| {
+        let (health, words) = match (progress, failure) {
+            (UpdateProgress::Done, _) => (Health::Good, "complete".to_owned()),
+            (UpdateProgress::Going(state), _) => (Health::Changing, state),
+            (UpdateProgress::Stuck(_), None) => (Health::Warning, "stopped".to_owned()),
+            (UpdateProgress::Stuck(_), Some(verdict)) => (Health::Warning, failure_words(verdict.phase).to_owned()),
+        };
+        TitledFact::new(if verdict.is_some() { "Guarded rollout" } else { "Rollout" }, health, words)
+    }));
+    facts
+}
+
+fn failure_words(phase: ReleasePhase) -> &'static str {
+    match phase {
+        ReleasePhase::GoingBack => "failed, and goes back",
+        ReleasePhase::RolledBack => "failed, and has gone back",
+        ReleasePhase::Held => "failed, and stays because of its claims",
+        ReleasePhase::Waiting => "failed, and cannot go back yet",
+        ReleasePhase::Failed | ReleasePhase::Watching | ReleasePhase::Released => "failed",
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use minipod_proto::releases::{ENFORCED, GUARDED, RECORD, RELEASE};
+    use serde_json::json;
+
+    use super::*;
+
+    fn workload(kind: Kind, revision: u8, pods: u8, verdict: Option<&str>) -> Object {
+        let mut annotations = json!({REVISION: revision.to_string()});
+        if let Some(phase) = verdict {
+            let record = json!({"phase": phase, "stable": "web-1"}).to_string();
+            json_patch::merge(&mut annotations, &json!({RELEASE: GUARDED, ENFORCED: "true", RECORD: record}));
+        }
+        let containers = json!([{"name": "web", "image": format!("web:{revision}")}]);
+        let json = json!({"apiVersion": kind.api_version(), "kind": kind.name(),
+            "metadata": {"name": format!("web-{revision}"), "annotations": annotations},
+            "spec": {"replicas": 2, "template": {"spec": {"containers": containers}}},
+            "status": {"replicas": pods, "updatedReplicas": pods, "availableReplicas": pods}});
+        Object::from_json(kind, json).expect("an object")
+    }
+
+    #[test]
+    fn the_revision_that_serves_comes_before_one_that_is_new_or_has_failed() {
+        let old = |pods| format!("Revision: 1, with {pods}; Image of web: web:1; ");
+        let failed = "Failed revision: 3; Its image of web: web:3; Guarded rollout: failed, and has gone back";
+        for (pods, verdict, expected) in [
+            ([0, 0, 2], None, "Revision: 3; Image of web: web:3; Rollout: complete".to_owned()),
+            ([1, 0, 1], None, old("1 pod") + "New revision: 3; Its image of web: web:3; Rollout: 1 of 2 pods"),
+            ([2, 0, 0], Some("RolledBack"), old("2 pods") + failed),
+            ([0, 0, 0], Some("RolledBack"), old("0 pods") + failed),
+        ] {
+            let sets = (1..).zip(pods).map(|(number, pods)| workload(Kind::ReplicaSet, number, pods, None));
+            let sets = Vec::from_iter(sets.map(|set| RevisionSummary::new(&set)));
+            let facts = facts(&workload(Kind::Deployment, 3, pods[2], verdict), sets.iter().collect());
+            let lines = Vec::from_iter(facts.iter().map(|fact| format!("{}: {}", fact.title, fact.value.text)));
+            assert!(lines.join("; ").starts_with(&expected), "{lines:?}");
+        }
+    }
+}
