@@ -70,7 +70,10 @@ async fn gone_pods_are_found_by_their_name_or_their_workload() {
         // A script that waits for the next pod of this name must not get the lines of the last one.
         ("a", 1, "minictl logs a --gone -n default"),
         ("job/c", 1, "minictl logs job/c --gone -n default"),
-        ("deploy/night --gone", 1, "no node keeps logs of gone pods for deploy/night"),
+        ("deploy/night --gone", 1, "it is unknown whether a node keeps logs of gone pods for deploy/night"),
+        ("deploy/night --list", 0, "1 of the nodes did not answer"),
+        ("a --uid mid", 1, "the gone pods have the uids new, old"),
+        ("cj/night --gone --since 1h", 1, "leave out --since"),
         ("a --pod-running-timeout=1s", 1, "default/a"),
         // The pod exists, so the log of an earlier pod would mislead.
         ("b -c app", 1, "no log of default/b/app"),

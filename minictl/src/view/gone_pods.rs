@@ -9,6 +9,12 @@ use super::table::Table;
 const UID_CHARS: usize = 8;
 /// A warning names at most this many nodes.
 const NAMED_NODES: usize = 5;
+/// A hint names at most this many uids.
+const NAMED_UIDS: usize = 10;
+
+fn short_uid(pod: &GonePod) -> String {
+    pod.uid.chars().take(UID_CHARS).collect()
+}
 
 fn ended(pod: &GonePod, now: Time) -> String {
     age::human(now.unix_ms().saturating_sub(pod.ended_ms()).max(0) / 1000)
@@ -20,7 +26,7 @@ pub fn table(pods: &[GonePod], now: Time) -> Table {
     for pod in pods {
         table.row([
             pod.name.clone(),
-            pod.uid.chars().take(UID_CHARS).collect(),
+            short_uid(pod),
             pod.workloads.first().map_or_else(|| "<none>".to_owned(), |workload| workload.to_lowercase()),
             pod.node.clone(),
             format!("{} ago", ended(pod, now)),
@@ -63,10 +69,63 @@ pub fn silent_nodes(list: &GonePodList) -> Option<String> {
     })
 }
 
-/// Why a search may have found nothing.
-pub fn limits(list: &GonePodList) -> String {
+/// The sentence and the hint for a search without a result. `others` are the pods that `--uid` or `--since` has left
+/// out. `scope` names the target and the namespace.
+pub fn nothing(list: &GonePodList, others: &[GonePod], scope: &str, uid: &str) -> (String, String) {
+    let (kept, hint) = if others.is_empty() {
+        (format!("logs of gone pods{scope}"), limits(list))
+    } else if others.iter().any(|pod| pod.uid.starts_with(uid)) {
+        let hint = "earlier pods match; leave out --since and --since-time to find them";
+        (format!("logs of pods{scope} that have ended since then"), hint.to_owned())
+    } else {
+        let uids: Vec<String> = others.iter().take(NAMED_UIDS).map(short_uid).collect();
+        let more = if others.len() > NAMED_UIDS { " and more; --list without --uid shows them" } else { "" };
+        let hint = format!("the gone pods have the uids {}{more}", uids.join(", "));
+        (format!("logs of a pod with the uid {uid:?}{scope}"), hint)
+    };
+    let unknown = format!("it is unknown whether a node keeps {kept}");
+    match list.silent_nodes.len() {
+        // The lists of the nodes lack their oldest pods, and one of those may have the uid.
+        0 if list.omitted > 0 && !uid.is_empty() => {
+            (format!("{unknown}: {} older pods are left out", list.omitted), format!("name the pod; {hint}"))
+        }
+        0 => (format!("no node keeps {kept}"), hint),
+        count => {
+            let again = "try again when all nodes answer; `minictl get nodes` shows their state";
+            let hint = if others.is_empty() { again.to_owned() } else { format!("{hint}; or {again}") };
+            (format!("{unknown}: {count} of the nodes did not answer"), hint)
+        }
+    }
+}
+
+/// Why the nodes may keep nothing.
+fn limits(list: &GonePodList) -> String {
+    let usual = "a healthy pod without any output leaves no logs; a node keeps the others for a day by default, and \
+                 only while its disk has room";
     match list.nodes_without_keeping {
-        0 => "a node keeps them for a day by default, and only while its disk has room".to_owned(),
-        count => format!("{count} of the nodes keep none, because of --kept-logs-time=0s or an older agent"),
+        0 => usual.to_owned(),
+        count => format!("{count} of the nodes keep none, because of --kept-logs-time=0s or an older agent; {usual}"),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_search_without_a_result_says_only_what_is_known() {
+        let pods = ["5b1f9c02-long", "77aa"].map(|uid| GonePod { uid: uid.into(), ..GonePod::default() });
+        for (is_silent, omitted, others, uid, sentence, hint) in [
+            (false, 0, &[][..], "", "no node keeps logs of gone pods for a", "a healthy pod without any output"),
+            (true, 0, &[], "", "unknown whether a node keeps logs of gone pods for a: 1 of the nodes", "try again"),
+            (false, 0, &pods, "9", "no node keeps logs of a pod with the uid \"9\" for a", "uids 5b1f9c02, 77aa"),
+            (true, 0, &pods, "9", "unknown whether a node keeps logs of a pod with the uid", "77aa; or try again"),
+            (false, 3, &pods, "9", "for a: 3 older pods are left out", "name the pod"),
+            (false, 3, &pods, "", "no node keeps logs of pods for a that have ended since then", "leave out --since"),
+        ] {
+            let silent_nodes = is_silent.then(|| ("node-b".to_owned(), String::new())).into_iter().collect();
+            let said = nothing(&GonePodList { silent_nodes, omitted, ..GonePodList::default() }, others, " for a", uid);
+            assert!(said.0.contains(sentence) && said.1.contains(hint), "{said:?}");
+        }
     }
 }

@@ -1,7 +1,8 @@
 //! Describes a pod for the node's [kept logs](crate::logs::kept), which outlive the pod.
 
+use minipod_proto::disruption::DISRUPTION_TARGET;
 use minipod_proto::helpers::Role;
-use minipod_proto::v1::{GoneContainer, GonePod, KeptRun, Pod, Time};
+use minipod_proto::v1::{Container, GoneContainer, GonePod, KeptRun, Pod, Time};
 use minipod_proto::{Resource, kept_logs, node_loss};
 
 use super::host::PodHost;
@@ -13,6 +14,10 @@ use crate::manifest::Uid;
 
 /// The reason of a run that the agent has ended.
 const STOPPED: &str = "Stopped";
+/// The reason of a run that the agent has ended because of a probe or a postStart hook.
+const UNHEALTHY: &str = "Unhealthy";
+/// A pod has failed if it was not ready for this long before its deletion. The initial delays of probes do not count.
+const UNREADY_SECONDS: i64 = 10;
 /// A failure before the last restart marks a pod as failed for this long.
 const RECENT_MS: u64 = 24 * 3_600_000;
 
@@ -54,13 +59,17 @@ fn describe(pod: &Pod, record: &Record, now_ms: u64) -> GonePod {
         let (mut last, previous) = runs_of(record, run_name, now_ms);
         let earlier_version = helper.map(|helper| &helper.previous_run_name).filter(|name| !name.is_empty());
         let mut previous = previous.or_else(|| Some(runs_of(record, earlier_version?, now_ms).0));
-        // The exit codes of sidecars say nothing about a pod that has done its work.
-        last.has_failed &= can_fail && !has_succeeded;
+        // The exit codes of sidecars say nothing about a pod that has done its work. A hung container that answers TERM
+        // with 0 gives its pod the phase Succeeded too.
+        last.has_failed &= can_fail && (!has_succeeded || last.reason == UNHEALTHY);
         previous.iter_mut().for_each(|run| run.has_failed &= can_fail);
         containers.push(GoneContainer { name: name.to_owned(), last: Some(last), previous });
     }
     // A deleted pod has the phase Failed too, if a container answers TERM with an exit code. It has no reason.
     let failure = record.terminal.as_ref().filter(|terminal| !terminal.succeeded && !terminal.reason.is_empty());
+    let failure = failure.map(|terminal| (terminal.reason.as_str(), terminal.message.as_str()));
+    let failure = failure.or_else(|| failure_without_crash(pod, record));
+    let (reason, message) = failure.unwrap_or_default();
     let controller = pod.meta().controller();
     GonePod {
         namespace: pod.namespace().to_owned(),
@@ -69,12 +78,51 @@ fn describe(pod: &Pod, record: &Record, now_ms: u64) -> GonePod {
         workloads: controller.map(|owner| kept_logs::workload(&owner.kind, &owner.name)).into_iter().collect(),
         started_at: time(record.start_wall_ms),
         has_failed: failure.is_some(),
-        reason: failure.map(|terminal| terminal.reason.clone()).unwrap_or_default(),
-        message: failure.map(|terminal| terminal.message.clone()).unwrap_or_default(),
+        reason: reason.to_owned(),
+        message: message.to_owned(),
         containers,
         default_container: pod.default_container().to_owned(),
         ..GonePod::default()
     }
+}
+
+/// The reason and the message for a pod that has not done its work, although no exit code says so.
+fn failure_without_crash(pod: &Pod, record: &Record) -> Option<(&'static str, &'static str)> {
+    let spec = pod.spec();
+    let end_of = |container: &Container| record.containers.get(&container.name)?.run.as_ref()?.ended();
+    let loops = |app: &Container| {
+        let policy = if app.restart_policy.is_empty() { &spec.restart_policy } else { &app.restart_policy };
+        !matches!(policy.as_str(), "Never" | "OnFailure")
+            && end_of(app).is_some_and(|ended| ended.reason == "Completed" && !ended.is_stopped && !ended.is_unhealthy)
+            && record.containers.get(&app.name).is_some_and(|app| app.backoff_ms > 0)
+    };
+    if spec.containers.iter().any(loops) {
+        return Some(("CrashLoopBackOff", "A container has exited again and again."));
+    }
+    // The agent also stops the sidecars of a pod that has done its work.
+    let workers = spec.init_containers.iter().filter(|init| !init.is_sidecar()).chain(&spec.containers);
+    let stopped = workers.filter_map(end_of).filter(|ended| ended.is_stopped);
+    let started_ms = stopped.map(|ended| ended.started_wall_ms).min()?;
+    if pod.meta().controller().is_some_and(|owner| owner.kind == "Job") {
+        // After a drain or a preemption, the Job does the work in another pod.
+        let is_moved = pod.condition_true(DISRUPTION_TARGET);
+        return (!is_moved).then_some(("Unfinished", "The pod was deleted before it had done the work of its Job."));
+    }
+    let has_failed = unready_seconds(pod, time(started_ms)?)? >= UNREADY_SECONDS;
+    has_failed.then_some(("NotReady", "The pod was not ready when it was deleted."))
+}
+
+/// For how long the containers were not ready before the pod's deletion, without the time that a start may take.
+fn unready_seconds(pod: &Pod, started_at: Time) -> Option<i64> {
+    let meta = pod.meta();
+    let deleted = meta.deletion_timestamp?.seconds.saturating_sub(meta.deletion_grace_period_seconds?);
+    let unready = pod.condition("ContainersReady").filter(|condition| condition.status == "False")?;
+    let delay = |container: &Container| {
+        let probes = container.startup_probe.iter().chain(&container.readiness_probe);
+        probes.map(|probe| i64::from(probe.initial_delay_seconds)).max()
+    };
+    let due = started_at.plus_seconds(pod.spec().all_containers().filter_map(delay).max().unwrap_or(0));
+    Some(deleted.saturating_sub(unready.last_transition_time?.seconds.max(due.seconds)))
 }
 
 /// The last run of a container, and the one before it. Without any run, the first has only the run name.
@@ -95,14 +143,19 @@ fn ended_run(run_name: &str, attempt: u32, ended: &Ended) -> KeptRun {
     // After a reboot the ends come from the pod's status, which has only the reason.
     let is_stopped = ended.is_stopped || ended.reason == node_loss::SHUTDOWN;
     let has_plain_reason = matches!(ended.reason.as_str(), "Completed" | "Error");
+    let reason = match ended.reason.as_str() {
+        _ if has_plain_reason && ended.is_unhealthy => UNHEALTHY,
+        _ if has_plain_reason && is_stopped => STOPPED,
+        reason => reason,
+    };
     KeptRun {
         run_name: run_name.to_owned(),
         attempt,
         started_at: time(ended.started_wall_ms),
         finished_at: time(ended.finished_wall_ms),
         exit_code: Some(ended.exit_code),
-        reason: if is_stopped && has_plain_reason { STOPPED.to_owned() } else { ended.reason.clone() },
-        has_failed: ended.exit_code != 0 && !is_stopped,
+        reason: reason.to_owned(),
+        has_failed: ended.is_unhealthy || (ended.exit_code != 0 && !is_stopped),
         ..KeptRun::default()
     }
 }
@@ -113,7 +166,7 @@ fn time(wall_ms: u64) -> Option<Time> {
 
 #[cfg(test)]
 mod tests {
-    use minipod_proto::v1::{Container, PodHelper};
+    use minipod_proto::v1::{OwnerReference, PodCondition, PodHelper, Probe};
 
     use super::*;
     use crate::pod::plan::model::{Run, RunState, Terminal};
@@ -134,10 +187,13 @@ mod tests {
         let mut pod = Pod::default();
         pod.spec_mut().containers.push(container("app"));
         let (stopped, crashed) = (|| ended(143, true, NOW_MS), |at_ms| ended(1, false, at_ms));
+        let hung = || Ended { is_unhealthy: true, ..ended(0, false, NOW_MS) };
         for (last, previous, (succeeded, reason), expected) in [
             (stopped(), None, (false, ""), (false, "exit code 143 (Stopped)")),
             (crashed(1), None, (false, ""), (true, "exit code 1")),
             (crashed(1), None, (true, ""), (false, "exit code 1")),
+            (hung(), None, (true, ""), (true, "exit code 0 (Unhealthy)")),
+            (stopped(), Some(hung()), (false, ""), (true, "exit code 0 (Unhealthy) before the last restart")),
             (stopped(), Some(crashed(NOW_MS - 1)), (false, ""), (true, "exit code 1 before the last restart")),
             (stopped(), Some(crashed(1)), (false, ""), (false, "exit code 143 (Stopped)")),
             (stopped(), None, (false, "Evicted"), (true, "Evicted, exit code 143 (Stopped)")),
@@ -151,6 +207,57 @@ mod tests {
             let gone = describe(&pod, &record, NOW_MS);
             let mut runs = gone.containers[0].last.iter().chain(&gone.containers[0].previous);
             assert_eq!((gone.has_failed || runs.any(|run| run.has_failed), gone.ending().as_str()), expected);
+        }
+    }
+
+    /// The pod starts at second 100. Its deletion at second 200 stops it.
+    #[test]
+    fn a_pod_that_has_not_done_its_work_has_failed_without_a_crash() {
+        for (facts, unready_since, expected) in [
+            ("", 200, ""),
+            ("", 191, ""),
+            ("", 190, "NotReady"),
+            ("", 90, "NotReady"),
+            ("drained", 200, ""),
+            ("drained", 90, "NotReady"),
+            ("long-pull", 90, ""),
+            ("long-delay", 90, ""),
+            ("job", 200, "Unfinished"),
+            ("job drained", 90, ""),
+            ("job exited never", 150, ""),
+            ("exited never backs-off", 150, ""),
+            ("exited", 199, ""),
+            ("exited backs-off", 199, "CrashLoopBackOff"),
+        ] {
+            let has = |fact| facts.contains(fact);
+            let mut pod = Pod::default();
+            let delay = Probe { initial_delay_seconds: 95, ..Probe::default() };
+            let readiness_probe = has("long-delay").then(|| delay.into());
+            pod.spec_mut().containers.push(Container { readiness_probe, ..container("app") });
+            pod.spec_mut().init_containers.push(Container { restart_policy: "Always".into(), ..container("side") });
+            pod.spec_mut().restart_policy = if has("never") { "Never" } else { "Always" }.into();
+            let kind = if has("job") { "Job" } else { "ReplicaSet" }.into();
+            let meta = pod.meta_mut();
+            meta.owner_references.push(OwnerReference { kind, controller: true.into(), ..OwnerReference::default() });
+            (meta.deletion_timestamp, meta.deletion_grace_period_seconds) = (Some(Time::from_unix(230, 0)), Some(30));
+            let condition = |kind: &str, is_true| PodCondition {
+                r#type: kind.into(),
+                status: if is_true { "True" } else { "False" }.into(),
+                last_transition_time: Some(Time::from_unix(unready_since, 0)),
+                ..PodCondition::default()
+            };
+            pod.status.get_or_insert_default().conditions =
+                vec![condition("ContainersReady", false), condition(DISRUPTION_TARGET, has("drained"))];
+            let started_wall_ms = if has("long-pull") { 195_000 } else { 100_000 };
+            let record = |is_stopped| {
+                let ended = Ended { reason: "Completed".into(), started_wall_ms, ..ended(0, is_stopped, 230_000) };
+                let run = Some(Run { attempt: 0, sandbox: 1, started_wall_ms, state: RunState::Ended(ended) });
+                Box::new(ContainerRecord { run, backoff_ms: has("backs-off").into(), ..ContainerRecord::default() })
+            };
+            let containers = [("app".into(), record(!has("exited"))), ("side".into(), record(true))].into();
+            let gone = describe(&pod, &Record { containers, ..Record::default() }, NOW_MS);
+            let found = (gone.has_failed, gone.reason.as_str());
+            assert_eq!(found, (!expected.is_empty(), expected), "{facts}, not ready since {unready_since}");
         }
     }
 

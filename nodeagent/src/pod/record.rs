@@ -306,6 +306,7 @@ pub fn adopt_from_api(pod: &Pod, observed: &mut ObservedPod, (now_ms, now_wall_m
             finished_wall_ms: ms(ended.finished_at),
             restart: false,
             is_stopped: false,
+            is_unhealthy: false,
         };
         let ended = match (&state.running, &state.terminated, &last.terminated) {
             (Some(running), _, _) => Ended {
@@ -317,6 +318,7 @@ pub fn adopt_from_api(pod: &Pod, observed: &mut ObservedPod, (now_ms, now_wall_m
                 finished_wall_ms: now_wall_ms,
                 restart: false,
                 is_stopped: false,
+                is_unhealthy: false,
             },
             (None, Some(terminated), _) | (None, None, Some(terminated)) => ended_of(terminated),
             (None, None, None) => continue,

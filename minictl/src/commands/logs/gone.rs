@@ -21,24 +21,27 @@ pub async fn run(connection: &Connection, options: &LogsArgs, output: &mut LogOu
     let since = options.since.and_then(|age| minipod_clock::now().checked_sub(age)).map(Time::from);
     let first_ms = since.or(options.since_time).filter(|_| !is_of_name).map_or(i64::MIN, |time| time.unix_ms());
     let uid = options.uid.as_deref().unwrap_or_default();
-    list.pods.retain(|pod| pod.uid.starts_with(uid) && pod.ended_ms() >= first_ms);
+    let (chosen, others): (Vec<_>, Vec<_>) =
+        list.pods.into_iter().partition(|pod| pod.uid.starts_with(uid) && pod.ended_ms() >= first_ms);
+    list.pods = chosen;
     let whose = options.pod.as_ref().map_or(String::new(), |word| format!(" for {word}"));
-    let nothing = format!("no node keeps logs of gone pods{whose} in namespace {:?}", connection.namespace);
+    let scope = format!("{whose} in namespace {:?}", connection.namespace);
+    let (nothing, hint) = gone_pods::nothing(&list, &others, &scope, uid);
     let has_target = options.pod.is_some() || options.uid.is_some() || options.all_pods;
     let lists = options.list || !has_target;
     if list.omitted > 0 && (lists || options.all_pods) {
         print_note!("{} older pods are left out; name a pod or a workload to find them", list.omitted);
     }
     if lists {
-        if list.pods.is_empty() && list.nodes_without_keeping > 0 {
-            print_note!("{}", gone_pods::limits(&list));
+        if list.pods.is_empty() {
+            print_note!("{hint}");
         }
         return print_table_or(&gone_pods::table(&list.pods, now()), &crate::view::text::line(&nothing));
     }
     // The newest failure says most about a workload.
     let failed = list.pods.iter().find(|pod| pod.has_failed && !is_of_name);
     let Some(best) = failed.or(list.pods.first()) else {
-        return Err(CliError::failed(nothing, gone_pods::limits(&list)));
+        return Err(CliError::failed(nothing, hint));
     };
     if !options.all_pods {
         if list.pods.len() > 1 {
@@ -68,7 +71,8 @@ pub async fn with_hint(connection: &Connection, options: &LogsArgs, error: CliEr
         return error;
     }
     let error = if is_of_workload { error } else { sleepers::explain_missing(connection, &request.pod, error).await };
-    let advice = format!("read the logs of a pod that is gone: minictl logs {word} --gone -n {}", connection.namespace);
+    let advice =
+        format!("look for the logs of a pod that is gone: minictl logs {word} --gone -n {}", connection.namespace);
     let hint = error.hint().map_or_else(|| advice.clone(), |hint| format!("{hint}; or {advice}"));
     CliError::failed(error.sentence(), hint)
 }

@@ -311,6 +311,9 @@ pub struct Ended {
     /// Whether the agent has ended the run without a fault of the container, for example because the pod is deleted.
     #[serde(default)]
     pub is_stopped: bool,
+    /// Whether the agent has ended the run because a probe or the postStart hook has failed.
+    #[serde(default)]
+    pub is_unhealthy: bool,
 }
 
 /// The state of one run of a container.

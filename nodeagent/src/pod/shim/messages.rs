@@ -37,6 +37,7 @@ pub fn ended_of(ended: &protocol::Ended) -> Ended {
         finished_wall_ms: ended.finished_wall_ms,
         restart: false,
         is_stopped: false,
+        is_unhealthy: false,
     }
 }
 

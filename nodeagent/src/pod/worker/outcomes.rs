@@ -17,7 +17,9 @@ use crate::image::ImageRecord;
 use crate::net::PodNetwork;
 use crate::pod::execute::{ImageOrigin, StepError, StepOutput};
 use crate::pod::plan::backoff::{forget, image_delay_ms, note_ended, note_started, step_delay_ms, waiting_for_image};
-use crate::pod::plan::model::{Ended, Image, RestartPolicy, Run, RunState, SandboxState, Shim as ShimState, Step};
+use crate::pod::plan::model::{
+    Ended, Image, REPLACED, RestartPolicy, Run, RunState, SandboxState, Shim as ShimState, Step,
+};
 use crate::pod::plan::restart_reason::restart_reason;
 use crate::pod::plan::{LEASE_EXPIRED, shutdown};
 use crate::pod::shim::ShimError;
@@ -206,6 +208,9 @@ impl Worker {
         }
         let is_replaced = is_news && !is_ending && super::helpers::note_end(observed, &mut ended);
         ended.is_stopped = changed || is_replaced || (observed.kill_at_ms.is_some() && observed.pending_kill.is_none());
+        ended.is_unhealthy = observed.run.as_ref().is_some_and(|run| run.attempt == attempt)
+            && observed.pending_kill.as_ref().is_some_and(|kill| kill.why != REPLACED)
+            && self.spec.container(name).is_some_and(|container| restart_reason(container, observed).is_none());
         if is_news && !is_ending && self.spec.shutdown_ms.is_none() {
             let is_done = ended.exit_code == 0 && spec.is_some_and(|container| !container.restarts(&ended));
             let crash = super::helpers::crash_of(observed, &ended).filter(|_| !changed && !is_done);

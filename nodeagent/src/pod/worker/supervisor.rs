@@ -200,6 +200,7 @@ impl Worker {
                 finished_wall_ms: wall_ms(),
                 restart: false,
                 is_stopped: false,
+                is_unhealthy: false,
             };
             self.record_run_end(&name, (attempt, sandbox), ended);
         }

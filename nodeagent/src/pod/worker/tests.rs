@@ -177,6 +177,23 @@ async fn who_is_ended_by_a_probe_runs_again_however_well_it_ends() {
 }
 
 #[tokio::test]
+async fn only_a_kill_for_a_probe_or_a_hook_marks_a_run_as_unhealthy() {
+    let replaced = crate::pod::plan::model::REPLACED;
+    for (why, started_from, expected) in
+        [(Some("probe"), "", true), (None, "", false), (Some(replaced), "", false), (Some("image"), "old:1", false)]
+    {
+        let mut fixture = Fixture::with_supervisor();
+        fixture.worker.record_run_start("app", 0, 1, 1);
+        let app = fixture.worker.observed.containers.get_mut("app").expect("the container");
+        app.pending_kill = why.map(|why| PendingKill { why: why.into(), deadline_ms: 0 });
+        app.started_from = started_from.into();
+        fixture.worker.record_run_end("app", (0, 1), Ended::default());
+        let ended = fixture.worker.observed.container("app").run.as_ref().and_then(Run::ended);
+        assert_eq!(ended.map(|ended| ended.is_unhealthy), Some(expected), "{why:?}");
+    }
+}
+
+#[tokio::test]
 async fn a_pod_that_somebody_declares_failed_is_ended() {
     let mut fixture = Fixture::with_supervisor();
     fixture.make_sandbox(1).await;
