@@ -134,6 +134,11 @@ impl<'a> SuspectNodes<'a> {
         self.nodes.get(name).and_then(|(stored, _)| stored.as_node()).is_some_and(is_closed)
     }
 
+    /// Whether any node gets no new pods because of a fault.
+    pub fn has_closed(&self) -> bool {
+        self.nodes.keys().any(|name| self.is_closed(name))
+    }
+
     /// A closed node that the pod's selectors allow, if they allow no open node.
     pub fn only_choice(&self, pod: &Pod) -> Option<String> {
         let allows = |node: &&Node| scheduling::node_matches(pod.spec(), &node.meta().labels, node.name());
@@ -225,12 +230,18 @@ fn report_pressures(node: &Node, toll: &Toll, look: &mut Look) {
     }
 }
 
+/// The mark of a silent node names the `--node-grace`, which a reader would take for the length of the outage.
+fn without_grace(message: &str) -> String {
+    let parts = message.split_once(" for more than ").and_then(|(head, rest)| Some((head, rest.split_once(" s")?.1)));
+    parts.map_or_else(|| message.to_owned(), |(head, tail)| format!("{head}{tail}"))
+}
+
 fn report_unready(node: &Node, toll: &Toll, claims: usize, look: &mut Look) {
     let ready = node.condition("Ready");
     let (message, changed) = ready.map_or(("", None), |ready| (&ready.message, ready.last_transition_time));
     let (kind, cause, since) = match node_loss::unreachable(node) {
         _ if node_loss::is_marked_silent(node) || node_loss::is_shut_down(node) => {
-            (ProblemKind::NodeLost, message.to_owned(), changed)
+            (ProblemKind::NodeLost, without_grace(message), changed)
         }
         Some(taint) => {
             (ProblemKind::NodeLost, format!("the node is silent, and said last: {message}"), taint.time_added)
@@ -238,12 +249,15 @@ fn report_unready(node: &Node, toll: &Toll, claims: usize, look: &mut Look) {
         None => (ProblemKind::NodeNotReady, format!("the node cannot run pods: {message}"), changed),
     };
     // Nobody can tell whether the node's other problems have ended.
-    let kinds = PRESSURES.map(|(_, kind, _)| kind).into_iter().chain([ProblemKind::NodeNotReady]);
-    kinds.for_each(|other| look.hide(id_of(node, other)));
+    PRESSURES.iter().for_each(|(_, other, _)| look.hide(id_of(node, *other)));
     // An administrator has drained this node for maintenance. DaemonSets stay on such a node.
     let is_idle = claims == 0 && toll.workloads.iter().all(|workload| workload.kind == Kind::DaemonSet.name());
     if node.spec().unschedulable && is_idle {
-        return look.hide(id_of(node, kind));
+        return [kind].into_iter().chain(kind.twin()).for_each(|kind| look.hide(id_of(node, kind)));
+    }
+    // The administrator may uncordon the node while its machine still boots.
+    if kind == ProblemKind::NodeLost && look.may_recover(&id_of(node, kind)) {
+        return;
     }
     look.report(since, toll.problem(id_of(node, kind), &cause, claims, look.view));
 }
