@@ -154,6 +154,14 @@ async fn a_test_reports_the_answer_of_the_receiver() {
     let refused = api.test(new).await.expect("a result").into_inner();
     assert!(refused.answer == "who is …?" && refused.advice.contains("--token-file"), "{refused:?}");
 
+    for (field, wrong, right) in [("format", "slack", "Slack"), ("minSeverity", "Critical", "critical")] {
+        let mut spec = json!({"format": "Ntfy", "secretName": "a"});
+        spec[field] = wrong.into();
+        let target = new_object(Kind::AlarmTarget, &ObjectMeta { name: "a".into(), ..ObjectMeta::default() }, &spec);
+        let error = cluster.server.objects().await.create(create(target)).await.expect_err("the wrong case");
+        assert!(error.message().contains(field) && error.message().contains(right), "{error}");
+    }
+
     let example = manifest::parse(include_str!("../../deploy/examples/alarms.yaml")).expect("a target").remove(0);
     cluster.server.objects().await.create(create(example)).await.expect("created");
     let missing = api.test(of("shop")).await.expect("a result").into_inner().failure;

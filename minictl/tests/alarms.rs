@@ -96,12 +96,12 @@ async fn mistakes_are_refused_without_showing_the_url() {
 }
 
 #[tokio::test]
-async fn the_list_shows_a_failing_target() {
+async fn a_failing_target_is_listed_tested_and_removed() {
     let fake = fake().await;
     let failing =
         json!({"failingSince": "2020-01-01T00:00:00Z", "failure": "it is away", "alarms": [{"further": ["1", "2"]}]});
     for (name, content) in [
-        ("alive", json!({"spec": {"format": "Heartbeat"}})),
+        ("alive", json!({"spec": {"format": "Heartbeat", "secretName": "own"}})),
         ("chat", json!({"spec": {"format": "Slack", "minSeverity": "critical"}, "status": failing})),
     ] {
         let mut document = Document::empty(Kind::AlarmTarget);
@@ -117,4 +117,13 @@ async fn the_list_shows_a_failing_target() {
         rows[2].starts_with("chat slack critical problems 2 failing for ") && rows[2].ends_with("; a message waits")
     );
     assert!(listed.stderr.contains("chat: it is away; try minictl alarms test chat"), "{}", listed.stderr);
+
+    fake.answer_alarm_tests(taken());
+    for (name, is_repeated) in [("alive", false), ("chat", true)] {
+        assert_eq!(ok(&minictl(&fake, &["alarms", "test", name]).await).contains("repeats"), is_repeated);
+        let annotations = stored(&fake, name).expect("the target").metadata.annotations;
+        assert_eq!(annotations.contains_key("minipod.dev/tested-at"), is_repeated);
+    }
+    let removed = minictl(&fake, &["alarms", "remove", "alive"]).await;
+    assert_eq!(ok(&removed), "alarmtarget/alive deleted\n", "its Secret has never existed");
 }

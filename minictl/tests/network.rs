@@ -45,3 +45,14 @@ async fn a_broken_path_is_explained_unless_its_other_end_is_absent() {
         }
     }
 }
+
+#[tokio::test]
+async fn a_lost_node_is_explained_with_its_workloads() {
+    let fake = fake().await;
+    fake.put(running("web"));
+    for (ready, is_named) in [("True", false), ("Unknown", true)] {
+        put_node(&fake, "node-a", ready, "node-b");
+        let ran = minictl(&fake, &["why", "node/node-a"]).await;
+        assert_eq!(ok(&ran).contains("this affects:\n  pod default/web\n"), is_named, "{}", ran.stdout);
+    }
+}

@@ -33,6 +33,8 @@ pub(crate) struct AlarmBook {
     absent: HashMap<String, Moment>,
     /// By id: when a named alarm ended. An entry stays for [`FLAP_UNITS`].
     ended: HashMap<String, Duration>,
+    /// By id: a named alarm as the list has described it last. A new cause alone is not worth a write.
+    newest: HashMap<String, Alarm>,
     /// By kind: since when there is something to tell.
     news: BTreeMap<String, Duration>,
     /// The kinds in the messages of the last [`PAUSE_MEMORY_UNITS`], the oldest first.
@@ -55,9 +57,39 @@ impl AlarmBook {
         self.ended.retain(|_, at| age(*at) < unit * FLAP_UNITS);
         self.told.retain(|(_, at)| age(*at) < unit * PAUSE_MEMORY_UNITS);
         self.begin(findings, now);
-        self.end(findings, now, unit);
+        self.end(findings, now, unit, false);
+        self.note_newest(findings);
         let kinds = self.alarms.iter().filter(|alarm| alarm.is_news()).map(|alarm| &alarm.kind);
         self.news = kinds.map(|kind| (kind.clone(), self.news.get(kind).copied().unwrap_or(now.running))).collect();
+    }
+
+    fn note_newest(&mut self, findings: &Findings) {
+        let named: HashSet<&String> = self.alarms.iter().map(|alarm| &alarm.id).collect();
+        self.newest.retain(|id, _| named.contains(id));
+        let listed = findings.wanted.iter().chain(&findings.mild).filter(|alarm| named.contains(&alarm.id));
+        self.newest.extend(listed.map(|alarm| (alarm.id.clone(), alarm.clone())));
+    }
+
+    /// Brings the alarms up to date for a message, which may have waited for a pause or for its receiver.
+    pub fn refresh(&mut self, findings: &Findings, now: Moment, unit: Duration, has_failed: bool) {
+        let is_old = |since: &Duration| now.running.saturating_sub(*since) >= unit * END_UNITS;
+        self.end(findings, now, unit, has_failed || self.news.values().any(is_old));
+        self.take_newest();
+    }
+
+    /// Gives each alarm the last words of the list.
+    pub fn take_newest(&mut self) {
+        for alarm in &mut self.alarms {
+            if !alarm.further.is_empty() {
+                alarm.cause = further_cause(alarm.further.len());
+            } else if let Some(newest) = self.newest.get(&alarm.id) {
+                (alarm.cause, alarm.command) = (newest.cause.clone(), newest.command.clone());
+                // A webhook knows an alarm by its labels, and the severity is one of them.
+                if !alarm.announced {
+                    alarm.severity.clone_from(&newest.severity);
+                }
+            }
+        }
     }
 
     /// Drops the other alarms without a message.
@@ -103,18 +135,22 @@ impl AlarmBook {
         if rest.further.len() < FURTHER_IDS {
             rest.further.push(alarm.id.clone());
             (rest.announced, rest.ended_at) = (false, None);
-            let least = if rest.further.len() == FURTHER_IDS { "at least " } else { "" };
-            rest.cause = format!("the number of further problems of this kind is {least}{}", rest.further.len());
+            rest.cause = further_cause(rest.further.len());
         }
     }
 
-    fn end(&mut self, findings: &Findings, now: Moment, unit: Duration) {
+    /// A message that `is_late` must not announce a problem as open that has left the list. So that one ends at once.
+    fn end(&mut self, findings: &Findings, now: Moment, unit: Duration, is_late: bool) {
         let before = std::mem::take(&mut self.absent);
         if !findings.is_certain {
             return;
         }
         for alarm in self.alarms.iter_mut().filter(|alarm| alarm.ended_at.is_none()) {
-            let hold = unit * if alarm.flapping { FLAP_UNITS } else { END_UNITS };
+            let hold = match alarm.flapping {
+                true => unit * FLAP_UNITS,
+                false if is_late && !alarm.announced => Duration::ZERO,
+                false => unit * END_UNITS,
+            };
             let mut end_of = |id: &String| {
                 let since = (!findings.lasting.contains(id)).then(|| before.get(id).copied().unwrap_or(now))?;
                 let has_ended = now.running.saturating_sub(since.running) >= hold;
@@ -152,4 +188,9 @@ impl AlarmBook {
         self.alarms.retain(|alarm| alarm.ended_at.is_none());
         self.alarms.iter_mut().for_each(|alarm| alarm.announced = true);
     }
+}
+
+fn further_cause(count: usize) -> String {
+    let least = if count == FURTHER_IDS { "at least " } else { "" };
+    format!("the number of further problems of this kind is {least}{count}")
 }

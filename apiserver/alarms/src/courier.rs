@@ -5,7 +5,7 @@
 //!
 //! A server without its store cannot know whether it is the sender. It tells only that it has no store.
 
-use std::time::Duration;
+use std::{collections::BTreeMap, time::Duration};
 
 use minipod_proto::alarms::{
     Alarm, AlarmFormat, AlarmTarget, AlarmTargetSpec, AlarmTargetStatus, DEFAULT_GROUP_SECONDS,
@@ -112,6 +112,8 @@ pub struct Courier {
     book: AlarmBook,
     /// The spec and the Secret's revision at the last step. A change ends the pause after a failure.
     settings: (AlarmTargetSpec, Option<i64>),
+    /// A change of the target's annotations ends that pause too. `minictl alarms test` makes one after a success.
+    annotations: BTreeMap<String, String>,
     retry: Retry,
     /// No other server's place is taken before this time.
     defers_until: Duration,
@@ -136,6 +138,7 @@ impl Courier {
             status: AlarmTargetStatus::default(),
             book: AlarmBook::default(),
             settings: (target.spec.clone(), None),
+            annotations: target.metadata.annotations.clone(),
             retry: Retry::default(),
             defers_until: Duration::ZERO,
             next_save: Duration::ZERO,
@@ -198,13 +201,16 @@ impl Courier {
             // A write that seemed to fail has made this server the sender.
             self.stored = target.status.clone();
         }
-        if self.settings.0 != target.spec || self.settings.1 != sight.secret.ok() {
+        let annotations = &target.metadata.annotations;
+        if self.settings.0 != target.spec || self.settings.1 != sight.secret.ok() || self.annotations != *annotations {
+            self.annotations.clone_from(annotations);
             self.settings = (target.spec.clone(), sight.secret.ok());
             (self.retry, self.next_heartbeat) = (Retry::default(), now.running);
         }
         let outage_due = self.follow_outage(sight);
         if outage_due.is_some_and(|due| due <= now.running) {
             self.stage = Stage::SendingOutage;
+            self.outage.take_newest();
             return CourierStep::Send(AlarmMessage::apart(target, self.outage.alarms.clone()));
         }
         let is_sender = self.lacks_store_since.is_none() && !self.has_other_sender(sight);
@@ -212,9 +218,12 @@ impl Courier {
         if !is_sender {
             self.book.look_away();
         }
+        let then_sends = send_at.is_some_and(|at| at <= now.running);
+        if then_sends {
+            self.book.refresh(findings, now, self.unit(), self.status.failing_since.is_some());
+        }
         let status = self.wanted_status(sight, is_sender);
         let save_at = ((status != self.stored || self.is_unreachable) && !sight.lacks_store).then_some(self.next_save);
-        let then_sends = send_at.is_some_and(|at| at <= now.running);
         if then_sends || save_at.is_some_and(|at| at <= now.running) {
             self.stage = Stage::Saving { status: status.clone(), then_sends };
             return CourierStep::Save(status);

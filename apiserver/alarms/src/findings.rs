@@ -41,6 +41,8 @@ pub struct LogSource {
 pub struct Findings {
     /// The problems that the target wants, each as a new alarm.
     pub(crate) wanted: Vec<Alarm>,
+    /// The problems below the target's severity. They begin no alarm, but they describe one that has begun.
+    pub(crate) mild: Vec<Alarm>,
     /// The ids of all alarms that have not ended. An alarm does not end because its problem has become less severe.
     pub(crate) lasting: HashSet<String>,
     pub(crate) is_certain: bool,
@@ -81,20 +83,19 @@ impl Findings {
     /// A certain list with this one alarm, or with none.
     pub(crate) fn of(alarm: Option<Alarm>) -> Findings {
         let lasting = alarm.iter().map(|alarm| alarm.id.clone()).collect();
-        Findings { wanted: Vec::from_iter(alarm), lasting, is_certain: true, logs: HashMap::new() }
+        Findings { wanted: Vec::from_iter(alarm), lasting, is_certain: true, ..Findings::default() }
     }
 
     fn add(&mut self, target: &AlarmTarget, id: String, problem: &Problem) {
         self.lasting.insert(id.clone());
-        if target.spec.min_severity == MinSeverity::Critical && problem.severity != CRITICAL {
-            return;
-        }
+        let is_mild = target.spec.min_severity == MinSeverity::Critical && problem.severity != CRITICAL;
         if target.spec.with_logs && !problem.pod.is_empty() && !problem.container.is_empty() {
             let pod = format!("{}/{}", problem.namespace, problem.pod);
             self.logs.insert(id.clone(), LogSource { pod, container: problem.container.clone() });
         }
         let kind = problem.object_kind.to_lowercase();
-        self.wanted.push(Alarm {
+        let alarms = if is_mild { &mut self.mild } else { &mut self.wanted };
+        alarms.push(Alarm {
             id,
             kind: problem.kind.clone(),
             severity: problem.severity.clone(),

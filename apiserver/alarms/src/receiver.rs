@@ -141,6 +141,10 @@ impl Receiver {
             // The rest of the text about an expired certificate has the present time.
             let short = cause.split(": verification time").next().unwrap_or(cause);
             (short, "give the certificate of a private CA with --ca-file, and check the clock of the API server")
+        } else if cause.contains("InvalidContentType") {
+            ("its port answers without TLS", "begin the URL with http://, or give the receiver's port for HTTPS")
+        } else if cause.contains("invalid HTTP version") {
+            ("its port answers without plain HTTP", "begin the URL with https://, or check the port")
         } else if cause.contains("lookup") {
             (cause, "the API server uses the DNS of its machine, which does not know the names of Services")
         } else {

@@ -7,7 +7,10 @@ use minipod_proto::{
     alarms::{AlarmFormat, AlarmTarget},
     v1::Time,
 };
-use tokio::net::TcpListener;
+use tokio::{
+    io::{AsyncReadExt, AsyncWriteExt},
+    net::TcpListener,
+};
 use tokio_rustls::{
     TlsAcceptor,
     rustls::{ServerConfig, crypto::ring, pki_types::PrivateKeyDer},
@@ -108,6 +111,25 @@ async fn tls_needs_a_certificate_that_the_machine_or_the_secret_trusts() {
         assert_eq!(reason(&send(&receiver, AlarmFormat::Alertmanager).await), wanted);
     }
     assert_eq!(server.requests().len(), 1);
+}
+
+#[tokio::test]
+async fn a_wrong_scheme_gets_the_right_one_as_advice() {
+    let (plain_refusal, tls_alert) = (&b"HTTP/1.1 400 Bad Request\r\n\r\n"[..], &[21, 3, 3, 0, 2, 2, 50][..]);
+    for (scheme, answer, wanted) in [("https", plain_refusal, "with http://"), ("http", tls_alert, "with https://")] {
+        let listener = TcpListener::bind("127.0.0.1:0").await.expect("a port");
+        let url = format!("{scheme}://{}/", listener.local_addr().expect("an address"));
+        let serve = async {
+            let (mut stream, _) = listener.accept().await.expect("a connection");
+            stream.read_u8().await.expect("a request");
+            stream.write_all(answer).await.expect("written");
+            stream
+        };
+        let receiver = receiver(&[("url", &url)]).expect("valid");
+        let (delivery, _stream) = tokio::join!(send(&receiver, AlarmFormat::Slack), serve);
+        let failure = delivery.failure.expect("a failure");
+        assert!(failure.reason.contains("its port answers without") && failure.advice.contains(wanted), "{failure:?}");
+    }
 }
 
 #[test]

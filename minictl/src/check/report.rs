@@ -119,12 +119,13 @@ impl fmt::Display for Report {
                 }
             }
         }
-        for (title, sentences) in [("warning", &self.warnings), ("note", &self.notes)] {
+        let problems = ", and minictl problems lists the problems";
+        for (title, sentences, more) in [("warning", &self.warnings, problems), ("note", &self.notes, "")] {
             for sentence in sentences.iter().take(SHOWN) {
                 writeln!(f, "{title}: {}", text::line(sentence))?;
             }
             if sentences.len() > SHOWN {
-                writeln!(f, "{title}: and {} more; -o json shows all", sentences.len() - SHOWN)?;
+                writeln!(f, "{title}: and {} more; -o json shows all{more}", sentences.len() - SHOWN)?;
             }
         }
         if !self.settings.is_empty() {
@@ -147,7 +148,7 @@ mod tests {
         let invariants = &[Invariant::Orphans, Invariant::Alive];
         let gap = Gap { invariants, source: Source::Lists, text: "node a: old".into(), is_transient: false };
         let violations = (0..12).map(|n| (Invariant::Orphans, format!("\x1b[2J{n}"))).collect();
-        let (warnings, notes) = (vec!["a\x1b risk".into()], vec!["plain".into()]);
+        let (warnings, notes) = (vec!["a\x1b risk".into(); 15], vec!["plain".into()]);
         let judgement = Judgement { gaps: vec![gap], warnings, notes, ..Judgement::default() };
         let report = Report::new(&Facts::default(), violations, &judgement);
         let shown = report.to_string();
@@ -163,6 +164,7 @@ mod tests {
         assert!(shown.contains("\nnote: plain\n") && report.json()["notes"] == json!(["plain"]), "{shown}");
         assert_eq!(report.json()["warnings"], json!(report.warnings()));
         assert!(shown.contains("and 2 more") && !shown.contains('\x1b'), "{shown}");
+        assert!(shown.contains("warning: and 5 more; -o json shows all, and minictl problems lists"), "{shown}");
         assert_eq!(report.unchecked(), ["O: node a: old", "A: node a: old"]);
         assert_eq!(report.broken()[0], "O: \x1b[2J0");
         assert_eq!(report.json()["invariants"][3]["broken"].as_array().map(Vec::len), Some(12));

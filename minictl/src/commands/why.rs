@@ -110,7 +110,8 @@ pub async fn of_object(connection: &Connection, word: &str) -> Result<String, Cl
         let name = &object.meta().name;
         let ready = if node.is_ready() { joined(&[format!("node {name} is ready")]) } else { String::new() };
         let problems = why::node_problems(name, Some(node), minipod_clock::now().into());
-        return Ok(ready + &problems + &unusual_paths(connection, node, Weight::Note).await);
+        let affected = if node.is_ready() { Vec::new() } else { super::why_nodes::affected(connection, name).await };
+        return Ok(ready + &problems + &unusual_paths(connection, node, Weight::Note).await + &joined(&affected));
     }
     if let Some(claim) = object.as_claim() {
         let mut lines = super::why_claims::of_claim(connection, claim).await;

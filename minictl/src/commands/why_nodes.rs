@@ -1,14 +1,19 @@
-//! Tells the user of `minictl why` what the nodes lack that the scheduler has left out as not ready.
+//! The lines of `minictl why` about nodes that are not ready: what they lack, and which workloads suffer.
 
-use minipod_proto::v1::{Explanation, Node};
+use std::collections::BTreeMap;
+
+use minipod_client::Query;
+use minipod_proto::v1::{Explanation, Node, Pod};
 
 use crate::connection::Connection;
-use crate::view::why;
+use crate::view::{why, why_placement};
 
 /// The scheduler's reason for such a node.
 const NOT_READY: &str = "not ready";
 /// The most nodes that are read and described.
 const MAX_NODES: usize = 5;
+/// The most workloads of a node that are named.
+const MAX_WORKLOADS: usize = 10;
 
 /// A line for each node that says why it is not ready. A user who may not read nodes gets none.
 pub async fn lacks(connection: &Connection, answer: Option<&Explanation>) -> String {
@@ -21,5 +26,27 @@ pub async fn lacks(connection: &Connection, answer: Option<&Explanation>) -> Str
             lines += &why::node_problems(&verdict.node, Some(&node), minipod_clock::now().into());
         }
     }
+    lines
+}
+
+/// A line for each workload with pods on a node. A user who may not list all pods gets only the command.
+pub async fn affected(connection: &Connection, node: &str) -> Vec<String> {
+    let selector = format!("spec.nodeName={node}");
+    let more = format!("more: minictl get pods -A --field-selector {selector}");
+    let Ok(pods) = connection.client.list::<Pod>(&Query::all().with_fields(selector)).await else { return vec![more] };
+    let mut counts: BTreeMap<String, usize> = BTreeMap::new();
+    for pod in pods.items.iter().filter(|pod| !pod.is_terminal()) {
+        *counts.entry(why_placement::workload_of(pod)).or_default() += 1;
+    }
+    if counts.is_empty() {
+        return vec!["it has no pods".to_owned()];
+    }
+    let mut lines = vec!["this affects:".to_owned()];
+    lines.extend(counts.iter().take(MAX_WORKLOADS).map(|(workload, count)| match count {
+        1 => format!("  {workload}"),
+        _ => format!("  {workload} ({count} pods)"),
+    }));
+    lines.extend((counts.len() > MAX_WORKLOADS).then(|| format!("  and {} more", counts.len() - MAX_WORKLOADS)));
+    lines.push(more);
     lines
 }

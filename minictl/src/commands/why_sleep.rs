@@ -53,5 +53,5 @@ pub async fn clients(connection: &Connection, pods: &[Pod]) -> Vec<String> {
         });
     }
     let answers: Vec<_> = futures_util::future::join_all(questions).await.into_iter().flatten().collect();
-    why_sleep::of_use(&answers)
+    why_sleep::of_use(&answers, pods.first().map_or("", |pod| pod.namespace()))
 }

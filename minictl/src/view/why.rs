@@ -170,6 +170,7 @@ fn containers(out: &mut String, pod: &Pod) {
                 None => line(out, 0, &format!("{what} {}: {text}", container.name)),
             }
         }
+        out_of_memory(out, pod, container);
         if lacks_example(pod, container) {
             line(out, 1, "an image of the examples: cargo xtask images makes it, minictl image load FILE brings it");
         }
@@ -179,6 +180,24 @@ fn containers(out: &mut String, pod: &Pod) {
             troubled_helper(out, pod, helper, &text);
         }
     }
+}
+
+/// Adds the limit and the remedy if the container's last run was killed for lack of memory.
+fn out_of_memory(out: &mut String, pod: &Pod, container: &ContainerStatus) {
+    let end = [&container.state, &container.last_state].into_iter().find_map(|it| it.as_ref()?.terminated.as_ref());
+    let Some(spec) = pod.spec().container(&container.name) else { return };
+    if end.is_none_or(|end| end.reason != "OOMKilled") {
+        return;
+    }
+    let own = spec.resources.as_ref().and_then(|resources| resources.limits.get("memory"));
+    let raise = "raise resources.limits.memory, or make the program use less";
+    let (limit, advice) = match (own, resize::pod_resources(pod.spec()).limits.get("memory")) {
+        (Some(limit), _) => (format!("its limit is {limit}"), raise),
+        (None, Some(limit)) => (format!("the limit of its pod is {limit}"), raise),
+        (None, None) => ("it has no limit".to_owned(), "set resources.requests.memory to the amount that it needs"),
+    };
+    line(out, 0, &format!("container {} was killed for lack of memory; {limit}", spec.name));
+    line(out, 1, advice);
 }
 
 fn troubled_helper(out: &mut String, pod: &Pod, helper: &PodHelper, problem: &str) {
@@ -286,7 +305,7 @@ mod tests {
             assert_eq!(why(pod, None, &events, Time::from_unix(1_790_000_000, 0)).trim_end(), expected.trim_end());
             checked += 1;
         }
-        assert_eq!(checked, 5);
+        assert_eq!(checked, 6);
     }
 
     #[test]

@@ -33,7 +33,9 @@ pub fn deletion(kind: Kind, object: &Object) -> Vec<String> {
     if !own.is_empty() || problems.iter().any(|problem| problem.contains("finalizers remaining")) {
         lines
             .push("  a program removes its finalizer when it has cleaned up. If that program is gone for good:".into());
-        lines.push(r#"  minictl patch KIND NAME --type=merge -p '{"metadata":{"finalizers":null}}'"#.into());
+        let namespace = if kind == Kind::Namespace { name.as_str() } else { "NAMESPACE" };
+        let patch = r#"{"metadata":{"finalizers":null}}"#;
+        lines.push(format!("  minictl patch KIND NAME -n {namespace} --type=merge -p '{patch}'"));
     }
     if let Some(object::Kind::Namespace(namespace)) = &object.kind
         && dormant::waits_for_finalizers(object)

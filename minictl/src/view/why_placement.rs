@@ -3,7 +3,7 @@
 
 use minipod_proto::claims::{self, Directory};
 use minipod_proto::v1::{Node, PersistentVolumeClaim, Pod};
-use minipod_proto::{Resource, scheduling};
+use minipod_proto::{Kind, Resource, scheduling};
 
 /// Explains the lost claims of a pod, with the two ways out. Empty if no claim is lost. `all` has claims of the pod's
 /// namespace.
@@ -89,6 +89,17 @@ pub fn one_node<'a>(pods: &[&Pod], nodes: impl IntoIterator<Item = &'a Node>) ->
 fn has_pod_affinity(pod: &Pod) -> bool {
     let near = pod.spec().affinity.as_ref().and_then(|affinity| affinity.pod_affinity.as_ref());
     near.is_some_and(|near| !near.required_during_scheduling_ignored_during_execution.is_empty())
+}
+
+/// The kind and the key of the pod's workload, or of a pod without one.
+pub fn workload_of(pod: &Pod) -> String {
+    let Some(owner) = pod.meta().controller() else { return format!("pod {}", pod.key()) };
+    // The name of a Deployment's ReplicaSet ends in the hash of its template.
+    let hash = pod.meta().labels.get("pod-template-hash").filter(|_| owner.kind == Kind::ReplicaSet.name());
+    match hash.and_then(|hash| owner.name.strip_suffix(hash.as_str())?.strip_suffix('-')) {
+        Some(deployment) => format!("deployment {}/{deployment}", pod.namespace()),
+        None => format!("{} {}/{}", owner.kind.to_ascii_lowercase(), pod.namespace(), owner.name),
+    }
 }
 
 #[cfg(test)]

@@ -42,7 +42,7 @@ fn state(sleeping: &Sleeping, now: Time) -> String {
 }
 
 /// Says which clients keep some pods awake. `answers` has each pod's name with the answer of its node.
-pub fn of_use(answers: &[(&str, PodUse)]) -> Vec<String> {
+pub fn of_use(answers: &[(&str, PodUse)], namespace: &str) -> Vec<String> {
     let mut lines = Vec::new();
     for (pod, answer) in answers {
         let visits = answer.visits.iter().map(|visit| format!("{visit}, which still runs"));
@@ -59,7 +59,8 @@ pub fn of_use(answers: &[(&str, PodUse)]) -> Vec<String> {
     }
     let clients = || answers.iter().flat_map(|(_, answer)| &answer.clients);
     if clients().any(|client| client.is_gateway) {
-        lines.push(format!("minictl logs ingress/NAME has the gateway's visitors; {PATHS} leaves a path out"));
+        let ingress = super::sidecar::in_namespace("ingress/NAME", namespace);
+        lines.push(format!("minictl logs {ingress} has the gateway's visitors; {PATHS} leaves a path out"));
     }
     if clients().any(|client| !client.is_gateway) {
         lines.push(format!("the annotations {PORTS} and {CLIENTS} leave a port or a client out"));
@@ -146,6 +147,6 @@ pod a is kept awake by:
 pod b has had no use for 7s
 the clients of pod c are unknown: its node is silent
 the annotations minipod.dev/sleep-ignore-ports and minipod.dev/sleep-ignore-clients leave a port or a client out";
-        assert_eq!(of_use(&answers).join("\n"), expected);
+        assert_eq!(of_use(&answers, "shop").join("\n"), expected);
     }
 }

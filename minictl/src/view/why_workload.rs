@@ -48,7 +48,7 @@ pub fn lines(kind: Kind, object: &Object, pods: &[Pod], events: &[Event]) -> Vec
             lines.push(format!("  last event: {warning}"));
         }
     }
-    lines.extend(troubled.first().map(|(pod, _)| format!("more: minictl why {}", pod.name())));
+    lines.extend(troubled.first().map(|(pod, _)| format!("more: minictl why {} -n {}", pod.name(), pod.namespace())));
     let is_failure = |condition: &StatusCondition| condition.r#type == "Failed" && condition.status == "True";
     if kind == Kind::Job && troubled.is_empty() && fields::conditions(object).iter().any(is_failure) {
         let meta = object.meta();
@@ -199,6 +199,14 @@ mod tests {
             let found = lines(kind, &object, &[], &[]).join("|");
             assert!(found.contains(want), "{fields}: {found}");
         }
+    }
+
+    #[test]
+    fn the_next_command_has_the_namespace() {
+        let pod: Pod = serde_json::from_str(r#"{"metadata": {"namespace": "a", "name": "b-1"}}"#).expect("a pod");
+        let json = manifest::parse_value("{kind: Job, metadata: {namespace: a, name: b}}").expect("YAML");
+        let found = lines(Kind::Job, &Object::from_json(Kind::Job, json).expect("an object"), &[pod], &[]);
+        assert_eq!(found.last().expect("a line"), "more: minictl why b-1 -n a");
     }
 
     #[test]

@@ -21,6 +21,8 @@ pub(crate) const LIST_COMMAND: &str = "minictl problems";
 const LOGS: usize = 3;
 const LOG_LINES: usize = 5;
 const LOG_LINE_BYTES: usize = 160;
+/// The most containers that are asked for their logs. Some of them have no output.
+const ASKED_LOGS: usize = 30;
 /// ntfy turns a body of 4,096 bytes or more into an attachment.
 const NTFY_BYTES: usize = 4_000;
 /// Slack advises at most 4,000 characters. Some other receivers of its format refuse more than 2,000.
@@ -36,7 +38,7 @@ pub struct AlarmMessage {
     pub(crate) alarms: Vec<Alarm>,
     /// Whether the message lacks the cluster's other alarms. Its end must then not close them at the receiver.
     is_apart: bool,
-    /// The logs that the message should have, each with the id of its alarm.
+    /// The logs to ask for, each with the id of its alarm. The most important one comes first.
     pub wanted_logs: Vec<(String, LogSource)>,
     logs: BTreeMap<String, Vec<String>>,
 }
@@ -64,10 +66,11 @@ impl AlarmMessage {
     }
 
     pub(crate) fn of_problems(target: &AlarmTarget, alarms: &[Alarm], findings: &Findings) -> AlarmMessage {
-        let new = alarms.iter().filter(|alarm| !alarm.announced && target.spec.with_logs);
+        let message = AlarmMessage::apart(target, alarms.to_vec());
+        let new = text::news_in_order(&message).into_iter().filter(|alarm| !alarm.announced && target.spec.with_logs);
         let logs = new.filter_map(|alarm| Some((alarm.id.clone(), findings.logs.get(&alarm.id)?.clone())));
-        let wanted_logs = logs.take(LOGS).collect();
-        AlarmMessage { is_apart: false, wanted_logs, ..AlarmMessage::apart(target, alarms.to_vec()) }
+        let wanted_logs = logs.take(ASKED_LOGS).collect();
+        AlarmMessage { is_apart: false, wanted_logs, ..message }
     }
 
     /// The message of `minictl alarms test`.
@@ -86,14 +89,14 @@ impl AlarmMessage {
         AlarmMessage::apart(target, vec![alarm])
     }
 
-    /// Adds the end of one of the [wanted logs](AlarmMessage::wanted_logs).
+    /// Adds the end of one of the [wanted logs](AlarmMessage::wanted_logs). The first ones with output stay.
     pub fn add_log(&mut self, alarm_id: &str, log: &[u8]) {
         let log = String::from_utf8_lossy(log);
         let last = log.lines().rev().filter(|line| !line.trim().is_empty()).take(LOG_LINES);
         let shown = |line: &str| clipped(&log_line::escape(&line.replace('\t', "  ")), LOG_LINE_BYTES);
         let mut lines: Vec<String> = last.map(shown).collect();
         lines.reverse();
-        self.logs.extend((!lines.is_empty()).then(|| (alarm_id.to_owned(), lines)));
+        self.logs.extend((!lines.is_empty() && self.logs.len() < LOGS).then(|| (alarm_id.to_owned(), lines)));
     }
 
     /// The request in the target's format.

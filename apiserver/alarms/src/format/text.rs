@@ -4,7 +4,7 @@ use std::collections::HashMap;
 
 use minipod_columns::age;
 use minipod_component_base::log_line;
-use minipod_proto::alarms::Alarm;
+use minipod_proto::{Kind, alarms::Alarm};
 
 use super::{AlarmMessage, LIST_COMMAND};
 use crate::{clipped, findings::CRITICAL};
@@ -17,7 +17,14 @@ const FOOTER_BYTES: usize = 120;
 
 /// The kind and the object, such as `PodCrashing deployment/web in shop`.
 pub(super) fn subject(alarm: &Alarm) -> String {
-    let place = if alarm.namespace.is_empty() { String::new() } else { format!(" in {}", alarm.namespace) };
+    // A team gets the problem of a node with the namespace of its pods.
+    let object_kind = alarm.object.split('/').next().unwrap_or_default();
+    let is_outside = Kind::ALL.iter().any(|kind| !kind.namespaced() && kind.name().eq_ignore_ascii_case(object_kind));
+    let place = match alarm.namespace.as_str() {
+        "" => String::new(),
+        namespace if is_outside => format!(" (affects {namespace})"),
+        namespace => format!(" in {namespace}"),
+    };
     log_line::escape(&format!("{} {}{place}", alarm.kind, alarm.object))
 }
 
@@ -42,7 +49,7 @@ pub(super) fn title(message: &AlarmMessage) -> String {
 }
 
 /// The news with the first alarm of each kind at the top, so that many alarms of one kind push out no other kind.
-fn news_in_order(message: &AlarmMessage) -> Vec<&Alarm> {
+pub(super) fn news_in_order(message: &AlarmMessage) -> Vec<&Alarm> {
     let mut news: Vec<&Alarm> = message.alarms.iter().filter(|alarm| alarm.is_news()).collect();
     news.sort_by_key(|alarm| (alarm.ended_at.is_some(), alarm.severity != CRITICAL));
     let mut seen = HashMap::new();
@@ -93,11 +100,13 @@ pub(super) fn body(message: &AlarmMessage, limit_bytes: usize, escape: fn(&str) 
         }
     }
     let left_out = &news[paragraphs.len()..];
-    let ended = left_out.iter().filter(|alarm| alarm.ended_at.is_some()).count();
+    let left_out_ends = || left_out.iter().filter(|alarm| alarm.ended_at.is_some());
+    let ended = left_out_ends().count();
+    let least = if left_out_ends().any(|alarm| alarm.id.is_empty()) { "at least " } else { "" };
     let unnamed = message.alarms.iter().filter(|alarm| !alarm.is_news()).chain(left_out.iter().copied());
     let open = count(unnamed.filter(|alarm| alarm.ended_at.is_none()));
     let mut footer = Vec::new();
-    footer.extend((ended > 0).then(|| "Further problems have ended.".to_owned()));
+    footer.extend((ended > 0).then(|| format!("Other ended problems: {least}{ended}")));
     footer.extend((open > 0).then(|| format!("Other open problems: {open}\n$ {LIST_COMMAND}")));
     paragraphs.extend((!footer.is_empty()).then(|| footer.join("\n")));
     paragraphs.join("\n\n")

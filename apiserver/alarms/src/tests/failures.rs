@@ -148,3 +148,43 @@ fn a_write_without_an_answer_repeats_nothing() {
     assert_eq!(world.have(&[problem("NodeLost", "a")], 200), ["+a"]);
     assert_eq!(world.have(&[], 200), ["-a"]);
 }
+
+#[test]
+fn a_late_message_has_the_newest_words_and_announces_no_mended_problem_as_open() {
+    let mut world = World::new(1);
+    let changed = |name, severity: &str| {
+        let (cause, command) = ("new".to_owned(), "new".to_owned());
+        Problem { severity: severity.to_owned(), cause, command, ..problem("PodCrashing", name) }
+    };
+    let [told, open, mended] = ["told", "open", "mended"].map(|name| problem("PodCrashing", name));
+    world.have(std::slice::from_ref(&told), 100);
+    world.refusal = refusal(600);
+    world.have(&[told, open, mended], 100);
+    let (writes, newer) = (world.writes, ["told", "open", "mended"].map(|name| changed(name, "critical")));
+    world.have(&newer, 490);
+    assert_eq!(world.writes, writes, "a new cause needs no write");
+    world.refusal = None;
+    assert_eq!(world.have(&newer[..2], 30), ["+open ±mended"]);
+    let alarms = &world.received[1].1.alarms;
+    assert!(alarms.iter().all(|alarm| alarm.cause == "new" && alarm.command == "new"), "{alarms:?}");
+    assert_eq!(Vec::from_iter(alarms.iter().map(|alarm| &alarm.severity)), ["warning", "critical", "critical"]);
+
+    let mut world = World::new(1);
+    (world.target.spec.min_severity, world.refusal) = (minipod_proto::alarms::MinSeverity::Critical, refusal(0));
+    world.have(&[changed("a", "critical")], 100);
+    world.refusal = None;
+    assert_eq!(world.have(&[changed("a", "warning")], 300), ["+a"]);
+    assert_eq!(world.received[0].1.alarms[0].severity, "warning");
+}
+
+#[test]
+fn a_new_annotation_ends_the_pause_after_a_failure() {
+    let mut world = World::new(3);
+    world.refusal = refusal(0);
+    world.have(&[problem("NodeLost", "a")], 700);
+    world.refusal = None;
+    assert_eq!(world.run(10), SILENCE);
+    world.target.metadata.annotations.insert("tested".to_owned(), "now".to_owned());
+    assert_eq!(world.run(1), ["+a"]);
+    assert_eq!(world.target.status.failing_since, None);
+}

@@ -151,3 +151,25 @@ fn a_webhook_is_resolved_only_when_no_alarm_of_its_group_is_open() {
     assert!(first["fingerprint"] == last["fingerprint"] && last["endsAt"] == first["startsAt"], "{last}");
     assert_eq!(bodies[2]["groupKey"], bodies[3]["groupKey"]);
 }
+
+#[test]
+fn a_container_without_output_leaves_its_place_to_the_next_one() {
+    let crashes = ["1", "2", "3", "4", "5", "6", "7"].map(|name| crash(name, ""));
+    let mut message = first_message(AlarmFormat::Ntfy, "home", &crashes, b"\n");
+    for (index, (id, _)) in message.wanted_logs.clone().iter().enumerate() {
+        message.add_log(id, if index < 3 { String::new() } else { format!("line {index}") }.as_bytes());
+    }
+    let text = message.request().body.expect("a body");
+    assert_eq!(Vec::from_iter(text.lines().filter(|line| line.starts_with('|'))), ["| line 3", "| line 4", "| line 5"]);
+}
+
+#[test]
+fn a_text_counts_the_ends_that_it_leaves_out() {
+    for (count, wanted) in [(13, "Other ended problems: 3"), (40, "Other ended problems: at least 21")] {
+        let mut world = World::new(1);
+        world.have(&Vec::from_iter((0..count).map(|number| crash(&number.to_string(), ""))), 20);
+        world.have(&[], 100);
+        let text = world.received[1].1.request().body.expect("a body");
+        assert!(text.ends_with(wanted), "{text}");
+    }
+}

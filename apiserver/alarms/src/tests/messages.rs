@@ -98,6 +98,8 @@ fn a_target_hears_only_of_its_namespaces_and_its_severity() {
     let own = problem("PodCrashing", "own");
     assert_eq!(world.have(&[other, problem("NodeLost", "idle"), harmful.clone(), own], 20), ["+harmful +own"]);
     assert_eq!(world.target.status.alarms[0].cause, "for the team");
+    let text = world.received[0].1.request().body.expect("a body");
+    assert!(text.contains("node/harmful (affects shop), ") && text.contains("deployment/own in shop, "), "{text}");
     world.undecided = vec![harmful.id];
     world.problems.remove(2);
     assert_eq!(world.run(200), SILENCE);
@@ -120,9 +122,9 @@ fn a_target_hears_of_the_failure_of_other_targets_only() {
 }
 
 #[test]
-fn logs_are_wanted_only_on_request_and_for_a_few_beginnings() {
+fn logs_are_wanted_only_on_request_and_for_beginnings() {
     let crash = |number| Problem { pod: "p".into(), container: "c".into(), ..problem("PodCrashing", number) };
-    for (with_logs, wanted) in [(false, 0), (true, 3)] {
+    for (with_logs, wanted) in [(false, 0), (true, 4)] {
         let mut world = World::new(1);
         world.target.spec.with_logs = with_logs;
         world.have(&["1", "2", "3", "4"].map(crash), 20);

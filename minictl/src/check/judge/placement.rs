@@ -29,14 +29,9 @@ pub(super) fn judge(facts: &Facts, out: &mut Judgement) {
     }
 }
 
-/// The kind and the key of the pod's workload. The name of a Deployment's ReplicaSet ends in the hash of its template.
+/// The kind and the key of the pod's workload, if the scheduler spreads its pods.
 fn workload_of(pod: &Pod) -> Option<String> {
-    let owner = scheduling::replicating_owner(pod)?;
-    let hash = pod.meta().labels.get("pod-template-hash").filter(|_| owner.kind == Kind::ReplicaSet.name());
-    Some(match hash.and_then(|hash| owner.name.strip_suffix(hash.as_str())?.strip_suffix('-')) {
-        Some(deployment) => format!("deployment {}/{deployment}", pod.namespace()),
-        None => format!("{} {}/{}", owner.kind.to_ascii_lowercase(), pod.namespace(), owner.name),
-    })
+    scheduling::replicating_owner(pod).map(|_| why_placement::workload_of(pod))
 }
 
 #[cfg(test)]

@@ -8,8 +8,13 @@ use crate::view::problems::subject;
 pub(super) fn judge(facts: &Facts, out: &mut Judgement) {
     match &facts.problems {
         Some(Ok(list)) => {
-            let lines = list.problems.iter().chain(&list.young);
-            out.warnings.extend(lines.map(|one| format!("{}: {}. See: {}", subject(one), one.cause, one.command)));
+            let (critical, other): (Vec<_>, Vec<_>) =
+                list.problems.iter().chain(&list.young).partition(|one| one.severity == "critical");
+            for (mark, problems) in [("CRITICAL ", critical), ("", other)] {
+                let lines =
+                    problems.iter().map(|one| format!("{mark}{}: {}. See: {}", subject(one), one.cause, one.command));
+                out.warnings.extend(lines);
+            }
             if list.left_out > 0 {
                 out.warnings.push(format!(
                     "the cluster has {} more problems. See: minictl problems -n NAMESPACE",
@@ -52,6 +57,9 @@ mod tests {
             ..Problem::default()
         };
         let young = vec![problem.clone()];
+        let critical = Problem { severity: "critical".into(), ..problem.clone() };
+        let mixed = judged(Ok(ProblemList { problems: young.clone(), young: vec![critical], ..Default::default() }));
+        assert!(mixed.warnings[0].starts_with("CRITICAL deployment shop/web: "), "{mixed:?}");
         let list =
             ProblemList { problems: vec![problem], left_out: 7, doubts: vec!["young".into()], ..Default::default() };
         let out = judged(Ok(list));

@@ -210,6 +210,7 @@ pub(super) async fn run(connection: &Connection, options: &AddAlarmArgs) -> Resu
     let mut meta = before.map_or_else(|| named("", name), |target| target.metadata.clone());
     // The API server may write the status at any moment.
     meta.resource_version.clear();
+    meta.annotations.extend(before.and_then(super::end_of_pause));
     let object = new_object(Kind::AlarmTarget, &meta, &spec);
     write(connection, object.clone(), before.is_some(), true).await?;
     let request = AlarmTestRequest { name: name.clone(), target: Some(object.clone()), secret: secret.clone() };

@@ -16,6 +16,8 @@ use crate::operations::{self, named};
 use crate::view::{age, table::Table, text};
 
 const HOW_TO_ADD: &str = "minictl alarms add NAME URL";
+/// The time of a failing target's last good test. A new value ends the API server's pause after the failure.
+const TESTED_AT: &str = "minipod.dev/tested-at";
 
 #[derive(Debug, Subcommand)]
 pub enum AlarmsCommand {
@@ -42,11 +44,7 @@ pub async fn run(connection: &Connection, command: &AlarmsCommand) -> Result<(),
     match command {
         AlarmsCommand::Add(options) => add::run(connection, options).await,
         AlarmsCommand::List => list(&targets(connection).await?),
-        AlarmsCommand::Test { target } => {
-            let name = find(&targets(connection).await?, target)?.metadata.name.clone();
-            let answer = test(connection, &AlarmTestRequest { name, ..AlarmTestRequest::default() }).await?;
-            print(&format!("alarmtarget/{target} has taken the test: {answer}\n"))
-        }
+        AlarmsCommand::Test { target } => test_stored(connection, find(&targets(connection).await?, target)?).await,
         AlarmsCommand::Remove { target } => remove(connection, target).await,
     }
 }
@@ -85,6 +83,24 @@ fn find<'a>(all: &'a [AlarmTarget], name: &str) -> Result<&'a AlarmTarget, CliEr
         let names: Vec<&str> = all.iter().map(|target| target.metadata.name.as_str()).collect();
         CliError::unknown("alarm target", name, &names, HOW_TO_ADD)
     })
+}
+
+/// The annotation for a target that has taken a test. `None` unless the target fails.
+fn end_of_pause(target: &AlarmTarget) -> Option<(String, String)> {
+    target.status.failing_since.map(|_| (TESTED_AT.to_owned(), Time::from(minipod_clock::now()).to_string()))
+}
+
+async fn test_stored(connection: &Connection, target: &AlarmTarget) -> Result<(), CliError> {
+    let name = &target.metadata.name;
+    let answer = test(connection, &AlarmTestRequest { name: name.clone(), ..AlarmTestRequest::default() }).await?;
+    print(&format!("alarmtarget/{name} has taken the test: {answer}\n"))?;
+    let Some((key, time)) = end_of_pause(target) else { return Ok(()) };
+    let patch = serde_json::json!({"metadata": {"annotations": {key: time}}}).to_string();
+    match connection.client.patch_object(Kind::AlarmTarget, "", name, &patch).await {
+        Ok(_) => return print("the API server repeats the failed delivery now; see: minictl alarms list\n"),
+        Err(error) => print_warning!("the failed delivery waits for its next attempt: {error}"),
+    }
+    Ok(())
 }
 
 /// Returns the status and the start of the receiver's answer.
@@ -150,9 +166,11 @@ async fn remove(connection: &Connection, name: &str) -> Result<(), CliError> {
     let target = find(&all, name)?;
     operations::delete(connection, Kind::AlarmTarget, &target.metadata).await?;
     let secret = &target.spec.secret_name;
-    if *secret != secret_name(name) || all.iter().filter(|other| other.spec.secret_name == *secret).count() > 1 {
+    let secret_meta = named(SECRETS_NAMESPACE, secret);
+    if *secret == secret_name(name) && all.iter().filter(|other| other.spec.secret_name == *secret).count() == 1 {
+        operations::delete(connection, Kind::Secret, &secret_meta).await?;
+    } else if let Ok(Some(_)) = operations::find(connection, Kind::Secret, &secret_meta).await {
         return print(&format!("alarmtarget/{name} deleted; the Secret {SECRETS_NAMESPACE}/{secret} stays\n"));
     }
-    operations::delete(connection, Kind::Secret, &named(SECRETS_NAMESPACE, secret)).await?;
     print(&format!("alarmtarget/{name} deleted\n"))
 }

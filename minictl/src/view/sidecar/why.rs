@@ -22,17 +22,18 @@ pub fn lines(sidecar: &Sidecar) -> Vec<String> {
     ];
     lines.extend(status.watch_until.map(|end| format!("  this step is watched at least until {end}")));
     lines.extend(unreached(sidecar).map(|text| format!("  {text}")));
-    lines.extend(log_hint(status));
+    lines.extend(log_hint(status, &sidecar.metadata.namespace));
     lines.extend(problems(status));
     lines.extend(next_steps(sidecar));
     lines
 }
 
 /// Says where the output of a failed revision is. The node keeps it as that of the previous run.
-fn log_hint(status: &Status) -> Option<String> {
+fn log_hint(status: &Status, namespace: &str) -> Option<String> {
     let stable = status.find(status.stable_revision).filter(|_| status.phase == Phase::RolledBack)?;
     status.find(status.revision)?.image.as_ref()?;
-    Some(format!("  its output, if it has run: minictl logs POD -c {} --previous", stable.template.container.name))
+    let pod = in_namespace("POD", if namespace.is_empty() { "NAMESPACE" } else { namespace });
+    Some(format!("  its output, if it has run: minictl logs {pod} -c {} --previous", stable.template.container.name))
 }
 
 /// Says where the pods of a Sidecar would have to be, if it selects none.
