@@ -196,10 +196,8 @@ async fn the_keyboard_leads_to_an_app_and_a_pod(tab: &BrowserTab<'_>) {
 
 async fn a_refresh_keeps_the_users_place(cluster: &Cluster, tab: &BrowserTab<'_>) {
     tab.resize((LAPTOP.0, 300)).await;
-    tab.run(
-        "document.querySelector('#apps a').focus(); getSelection().selectAllChildren(document.querySelector('main h1'))",
-    )
-    .await;
+    tab.run("document.querySelector('#apps a').focus()").await;
+    tab.run("getSelection().selectAllChildren(document.querySelector('main h1'))").await;
     tab.run("window.focused = document.activeElement; scrollTo(0, 40)").await;
     run(cluster, "scale deployment/shop --replicas=4 -n shop");
     tab.until_text("#apps", &["4 of 4 ready"]).await;
