@@ -21,7 +21,7 @@ pub(crate) const LIST_COMMAND: &str = "minictl problems";
 const LOGS: usize = 3;
 const LOG_LINES: usize = 5;
 const LOG_LINE_BYTES: usize = 160;
-/// The most containers that are asked for their logs. Some of them have no output.
+/// The sender asks for the logs of at most so many containers. Some of them have no output.
 const ASKED_LOGS: usize = 30;
 /// ntfy turns a body of 4,096 bytes or more into an attachment.
 const NTFY_BYTES: usize = 4_000;
