@@ -63,6 +63,8 @@ pub(crate) struct Finding {
     pub since: Option<Time>,
     /// The start of a wider state, which stands in for a missing `since` at a tracker's first look.
     pub likely_since: Option<Time>,
+    /// The start of an earlier state that belongs to the same problem, such as the first failed run of a CronJob.
+    pub first_since: Option<Time>,
     pub relation: Relation,
 }
 
@@ -75,7 +77,13 @@ impl Finding {
             _ => Relation::Apart,
         };
         let command = object.command("why");
-        Finding { problem: Problem::new(kind, object, cause, command), since, likely_since: None, relation }
+        Finding {
+            problem: Problem::new(kind, object, cause, command),
+            since,
+            likely_since: None,
+            first_since: None,
+            relation,
+        }
     }
 
     pub fn of_refusal(workload: ProblemObject, why: &str, since: Option<Time>) -> Finding {
@@ -205,7 +213,12 @@ fn of_job(stored: &StoredDocument, subject: ProblemObject) -> Option<Finding> {
     let (why, _) = condition(stored, jobs::FAILURE.1, "True")?;
     let cause = format!("the job {} has failed: {why}", stored.name());
     let mut finding = Finding::new(ProblemKind::JobFailed, subject, &cause, Some(ended));
-    finding.problem.command = ProblemObject::of(Kind::Job, stored.meta()).command("why");
+    let conditions = Conditions::of(stored.status_json(), Time::default(), None);
+    // While a failed pod exists, its own log replaces this command.
+    finding.problem.command = match conditions.get(jobs::FAILURE.1)["reason"] == "BackoffLimitExceeded" {
+        true => minictl(&["logs", &format!("job/{}", stored.name()), "--gone"], &stored.meta().namespace),
+        false => ProblemObject::of(Kind::Job, stored.meta()).command("why"),
+    };
     Some(finding)
 }
 

@@ -178,6 +178,20 @@ impl ProblemKind {
         ProblemKind::ALL.iter().copied().find(|kind| kind.name() == name)
     }
 
+    /// The kind into which a state of this kind can turn while its object stays out of order.
+    pub(crate) fn twin(self) -> Option<ProblemKind> {
+        use ProblemKind::{BackupFailed, BackupOverdue, NodeLost, NodeNotReady};
+        let pairs = [(NodeLost, NodeNotReady), (BackupOverdue, BackupFailed)];
+        pairs.into_iter().flat_map(|(a, b)| [(a, b), (b, a)]).find_map(|(a, b)| (a == self).then_some(b))
+    }
+
+    /// Whether a pause of the API server can make a state of this kind seem old, or begins its facts anew.
+    pub(crate) fn may_come_from_restart(self) -> bool {
+        use ProblemKind::{BackupBlocked, CertificateExpiring, ClaimNearlyFull, JobFailed, NoScheduler};
+        self == NoScheduler
+            || (self > JobFailed && !matches!(self, BackupBlocked | CertificateExpiring | ClaimNearlyFull))
+    }
+
     /// The seconds for which a state must be gone before its problem has ended.
     #[must_use]
     pub fn lingers_s(self) -> i64 {

@@ -19,6 +19,8 @@ pub struct ClusterFacts {
     pub has_scheduler: Option<bool>,
     /// The time at which the last scheduler has left, if this server knows it.
     pub scheduler_left_at: Option<Time>,
+    /// Whether only the API server has started anew: its machine was up before, and its clock has not jumped since.
+    pub is_mere_restart: bool,
     /// The store, the API servers, certificates, clocks and the use of claims.
     pub data: DataFacts,
 }
@@ -79,8 +81,21 @@ impl Look<'_> {
     /// Reports a bad state. It becomes a problem when it has lasted for the time of its kind. `since` is its start
     /// according to the objects. Without that time, or with one in the future, the state counts from the first look
     /// that has found it.
-    pub fn report(&mut self, since: Option<Time>, problem: Problem) {
-        if self.has_begun(&problem.id) || self.is_due(problem.id.kind, self.since_ms(&problem.id, since)) {
+    ///
+    /// A state that follows one of the twin kind takes over its start, and keeps its problem from ending.
+    pub fn report(&mut self, mut since: Option<Time>, problem: Problem) {
+        let mut has_begun = self.has_begun(&problem.id);
+        if let Some(kind) = problem.id.kind.twin() {
+            let twin = ProblemId { object: problem.id.object.clone(), kind };
+            let mut sighting = self.unlisted(&twin, i64::MAX);
+            if let Some(earlier) = self.before.get(&twin).filter(|earlier| earlier.since_ms <= self.timers.now_ms) {
+                since = Some(Time::from_unix_ms(earlier.since_ms.min(self.since_ms(&problem.id, since))));
+                sighting.since_ms = earlier.since_ms;
+            }
+            has_begun |= sighting.has_begun;
+            self.found.insert(twin, sighting);
+        }
+        if has_begun || self.is_due(problem.id.kind, self.since_ms(&problem.id, since)) {
             self.list(since, problem);
         } else {
             self.wait(problem.id, since);
@@ -191,9 +206,15 @@ impl Look<'_> {
             return true;
         }
         let has_lasted = self.has_come_ms(since_ms.saturating_add(self.patience.ms(kind.lasts_s())));
-        let is_due = has_lasted && self.has_come_ms(settled_ms);
+        let is_old = self.facts.is_mere_restart && !kind.may_come_from_restart() && self.was_due(kind, since_ms);
+        let is_due = has_lasted && (is_old || self.has_come_ms(settled_ms));
         self.holds_back |= has_lasted && !is_due;
         is_due
+    }
+
+    /// Whether a state had lasted for the time of its kind when the API server started.
+    pub fn was_due(&self, kind: ProblemKind, since_ms: i64) -> bool {
+        since_ms.saturating_add(self.patience.ms(kind.lasts_s())) <= self.timers.steady_since_ms
     }
 
     /// Whether this time has come. If not, this asks for a new look at that time.

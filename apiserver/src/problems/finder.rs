@@ -143,7 +143,8 @@ mod tests {
         let cache = Cache::new(Limits::default(), &Registry::default());
         let (patience, data) = (Patience::USUAL, data.subscribe());
         let sessions = Sessions::new(Identity::new(String::new(), String::new()), cache.clone(), &Registry::default());
-        let sources = ProblemSources { cache, sessions, data, scheduler: scheduler.subscribe(), patience };
+        let sources =
+            ProblemSources { cache, sessions, data, scheduler: scheduler.subscribe(), patience, restarted_ms: None };
         let finder = ProblemFinder::new(sources);
         tokio::spawn(Arc::clone(&finder).run());
         tokio::task::yield_now().await;

@@ -31,6 +31,8 @@ const CLOCK_CHECK: Duration = Duration::from_secs(60);
 const STORE_CHECK: Duration = Duration::from_secs(2);
 /// The first report of a node may change no object, so a survey that awaits one looks again after this time.
 const NODE_CHECK_MS: i64 = 500;
+/// A start of the API server within this time belongs to the boot of its machine.
+const BOOT: Duration = Duration::from_secs(600);
 
 /// The result of one look.
 #[derive(Debug, Default, PartialEq)]
@@ -97,9 +99,17 @@ pub struct ProblemSources {
     pub data: watch::Receiver<Arc<DataFacts>>,
     pub scheduler: watch::Receiver<SchedulerLink>,
     pub patience: Patience,
+    /// See [`ProblemSources::restart_ms`].
+    pub restarted_ms: Option<i64>,
 }
 
 impl ProblemSources {
+    /// The start of this process. `None` if its machine has just booted, because the nodes may still be booting then.
+    pub fn restart_ms() -> Option<i64> {
+        let uptime = clock_gettime(ClockId::CLOCK_BOOTTIME).map(Duration::from).ok()?;
+        (uptime > BOOT).then(|| Timers::now().steady_since_ms)
+    }
+
     /// Whether each node has had a session at some API server since this time.
     fn has_heard_all_nodes(&self, since_ms: i64) -> bool {
         self.cache.all(Kind::Node).iter().all(|node| {
@@ -137,13 +147,14 @@ impl LookInputs {
         }
     }
 
-    fn facts(&self) -> ClusterFacts {
+    fn facts(&self, sources: &ProblemSources) -> ClusterFacts {
         let (has_scheduler, scheduler_left_at) = match self.scheduler {
             SchedulerLink::Unknown => (None, None),
             SchedulerLink::Connected => (Some(true), None),
             SchedulerLink::LeftAt(time) => (Some(false), Some(time)),
         };
-        ClusterFacts { has_scheduler, scheduler_left_at, data: DataFacts::clone(&self.data) }
+        let is_mere_restart = sources.restarted_ms == Some(self.steady_since_ms);
+        ClusterFacts { has_scheduler, scheduler_left_at, is_mere_restart, data: DataFacts::clone(&self.data) }
     }
 }
 
@@ -178,7 +189,7 @@ impl Survey {
                 tracker.note(kind, &entry.key, Some(&*entry.object.peek()));
             }
         }
-        let report = tracker.look(cache, &inputs.facts(), timers);
+        let report = tracker.look(cache, &inputs.facts(sources), timers);
         let awaits_node = !report.is_settled && !sources.has_heard_all_nodes(timers.steady_since_ms);
         let found = Arc::new(FoundProblems::of(&report, &inputs, awaits_node));
         let pause = (thread_cpu_time().saturating_sub(cpu_before) * PAUSE_FACTOR).min(MAX_PAUSE);

@@ -104,9 +104,7 @@ pub fn in_namespace(problem: &Problem, namespace: &str) -> Option<Problem> {
 fn for_team(problem: &Problem, namespace: &str) -> Option<Problem> {
     let count = *problem.affected_pods.get(namespace)?;
     let (pods, suffer) = if count == 1 { ("pod", "suffers") } else { ("pods", "suffer") };
-    let (culprit, name) = (problem.object_kind.to_lowercase(), &problem.name);
-    let is_node = problem.object_kind == Kind::Node.name();
-    let selection = if is_node { format!(" --field-selector spec.nodeName={name}") } else { String::new() };
+    let culprit = problem.object_kind.to_lowercase();
     Some(Problem {
         id: format!("{}/{}/{namespace}/{}", problem.kind, problem.object_kind, problem.name),
         kind: problem.kind.clone(),
@@ -118,7 +116,8 @@ fn for_team(problem: &Problem, namespace: &str) -> Option<Problem> {
         cause: format!(
             "{count} {pods} of {namespace} {suffer} from a fault of this {culprit}, which an administrator must mend"
         ),
-        command: format!("minictl get pods -n {namespace}{selection}"),
+        // A selector for the node would miss the pods that wait for it.
+        command: format!("minictl get pods -n {namespace} -o wide"),
         count,
         affected_pods: [(namespace.to_owned(), count)].into(),
         ..Problem::default()

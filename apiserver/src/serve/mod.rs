@@ -215,6 +215,7 @@ async fn start_parts(config: Config, shutdown: Shutdown) -> Result<Running, Star
     let data_facts = watch::Sender::default();
     let scheduler_link = watch::Sender::default();
     let problems = ProblemFinder::new(ProblemSources {
+        restarted_ms: ProblemSources::restart_ms(),
         cache: Arc::clone(&registry.cache),
         sessions: Arc::clone(&sessions),
         data: data_facts.subscribe(),

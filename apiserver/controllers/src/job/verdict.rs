@@ -68,7 +68,8 @@ pub(super) fn decide(
     if let Some(message) = &tally.fatal {
         fails("PodFailurePolicy", message.clone())
     } else if failed > limit {
-        fails("BackoffLimitExceeded", format!("{failed} pods have failed, and backoffLimit is {limit}"))
+        let pods_have = if failed == 1 { "pod has" } else { "pods have" };
+        fails("BackoffLimitExceeded", format!("{failed} {pods_have} failed, and backoffLimit is {limit}"))
     } else if let Some(restarts) = restarts(job, tally, context).filter(|restarts| *restarts >= limit.max(1)) {
         fails(
             "BackoffLimitExceeded",

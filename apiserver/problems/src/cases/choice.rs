@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use minipod_proto::{Kind, v1::Time};
 
-use super::{Case, PodSymptom};
+use super::{BLOCKED_S, Case, PodSymptom};
 use crate::{
     Problem, ProblemId, ProblemKind, ProblemObject, Severity,
     findings::{Finding, PodCounts, Relation},
@@ -55,7 +55,9 @@ pub(super) fn report(subject: &ProblemObject, case: &Case, warnings: &Warnings, 
             continue;
         }
         let (since, mut problem) = match candidate {
-            Candidate::Found(finding) => (finding.since, of_finding(finding, case, warnings, look)),
+            Candidate::Found(finding) => {
+                (finding.first_since.or(finding.since), of_finding(finding, case, warnings, look))
+            }
             Candidate::Pods(kind, due) => of_pods(id_of(subject, *kind), due, warnings, look),
         };
         if serves_nothing(subject, candidate, look) {
@@ -113,7 +115,10 @@ pub(super) fn is_due(found: PodSymptom, has_begun: bool, look: &mut Look) -> boo
                 look.has_come_ms(end_ms);
             }
             let is_loop = streak.is_loop(found.earliest_ms, look.patience);
-            has_begun || streak.is_grave() || (is_loop && look.is_due(ProblemKind::PodCrashing, i64::MIN))
+            // Only failures make a loop longer, so a pause of the API server cannot make it seem old.
+            let is_old = look.was_due(ProblemKind::PodCrashing, streak.since_ms.max(found.earliest_ms));
+            let began_ms = look.timers.now_ms - look.patience.ms(ProblemKind::PodCrashing.lasts_s());
+            has_begun || streak.is_grave() || (is_loop && (is_old || look.is_due(ProblemKind::PodCrashing, began_ms)))
         }
         // No healthy pod passes through these states.
         Symptom::Waits(_)
@@ -123,8 +128,11 @@ pub(super) fn is_due(found: PodSymptom, has_begun: bool, look: &mut Look) -> boo
         }
         Symptom::Waits(wait) => {
             let since_ms = if has_begun { wait.since_ms } else { wait.since_ms.max(found.earliest_ms) };
-            let granted_ms =
-                if kind == ProblemKind::PodImageMissing { 0 } else { wait.granted_s.saturating_mul(1_000) };
+            let granted_ms = match kind {
+                ProblemKind::PodImageMissing => 0,
+                _ if found.is_blocked => look.patience.ms(BLOCKED_S) - look.patience.ms(kind.lasts_s()),
+                _ => wait.granted_s.saturating_mul(1_000),
+            };
             look.is_due(kind, since_ms.saturating_add(granted_ms))
         }
     }
@@ -201,7 +209,7 @@ fn of_pods(id: ProblemId, due: &[PodSymptom], warnings: &Warnings, look: &Look) 
         let namespace = &found.pod.owner.namespace;
         problem.cause = one_line(&cause);
         problem.command = match found.symptom {
-            Symptom::Fails(streak) if !streak.is_out_of_memory => {
+            Symptom::Fails(streak) if streak.has_ended_itself => {
                 minictl(&["logs", &pod, "-c", &container, "-p"], namespace)
             }
             _ => minictl(&["why", &format!("pod/{pod}")], namespace),
@@ -232,6 +240,12 @@ fn of_finding(finding: &Finding, case: &Case, warnings: &Warnings, look: &Look) 
         && let Some((cause, pod, container)) = read_pod(found, warnings, look)
     {
         problem.cause = one_line(&format!("{}; {cause}", problem.cause));
+        if is_of_job && matches!(found.symptom, Symptom::Waits(wait) if wait.has_failed) {
+            problem.command = match container.is_empty() {
+                true => minictl(&["why", &format!("pod/{pod}")], &found.pod.owner.namespace),
+                false => minictl(&["logs", &pod, "-c", &container], &found.pod.owner.namespace),
+            };
+        }
         if !container.is_empty() {
             (problem.pod, problem.container) = (pod, container);
         }

@@ -6,7 +6,7 @@ mod choice;
 use std::collections::BTreeMap;
 
 use minipod_api_types::{ClusterView, CronJob, Job, SharedObject};
-use minipod_decisions::{jobs, users};
+use minipod_decisions::{jobs, owner::StoredDocument, timetable::next_time, users};
 use minipod_proto::{
     Kind, Resource, claims,
     v1::{Pod, Time},
@@ -17,12 +17,15 @@ use crate::{
     findings::{Finding, PodCounts},
     look::Look,
     nodes::{self, SuspectNodes, Toll},
-    pods::{SuspectPod, Symptom},
+    pods::{self, SuspectPod, Symptom},
     tracker::Suspects,
 };
 
 /// A look reads at most so many waiting pods of one workload. The others count as the last one does.
 const MAX_READ_PODS: usize = 16;
+
+/// A pod that cannot start until somebody acts is a problem after this time.
+const BLOCKED_S: i64 = 180;
 
 /// A symptom, and the pod that has it.
 #[derive(Clone, Copy)]
@@ -32,6 +35,8 @@ struct PodSymptom<'a> {
     symptom: Symptom<'a>,
     /// The pod has had no chance before its node was ready.
     earliest_ms: i64,
+    /// Whether the pod cannot start until somebody acts.
+    is_blocked: bool,
 }
 
 /// All that is known about the troubles of one workload, Sidecar or other object.
@@ -70,6 +75,7 @@ pub(crate) fn find<'a>(suspects: &'a Suspects, view: &'a dyn ClusterView, look: 
             case.guess_starts(&subject, look);
         }
         case.drop_old_runs(&subject, look);
+        case.find_blocked(look);
         case.excuse_waits(&subject, &mut nodes, look);
         case.excuse_wake(&subject, &mut nodes, view);
         choice::report(&subject, &case, &suspects.warnings, look);
@@ -101,7 +107,7 @@ fn collect_pods<'a>(
                     case.excuse(symptom);
                 }
                 (Symptom::Waits(wait), None) if wait.has_failed => {
-                    case.symptoms.push(PodSymptom { key, pod, symptom, earliest_ms: i64::MIN });
+                    case.symptoms.push(PodSymptom { key, pod, symptom, earliest_ms: i64::MIN, is_blocked: false });
                 }
                 (Symptom::Waits(_), None) => {
                     nodes.charge(&pod.node, top);
@@ -109,7 +115,9 @@ fn collect_pods<'a>(
                     case.excuse(symptom);
                 }
                 (Symptom::Fails(_), None) => case.excused.push(symptom),
-                (_, Some(earliest_ms)) => case.symptoms.push(PodSymptom { key, pod, symptom, earliest_ms }),
+                (_, Some(earliest_ms)) => {
+                    case.symptoms.push(PodSymptom { key, pod, symptom, earliest_ms, is_blocked: false });
+                }
             }
         }
     }
@@ -155,6 +163,15 @@ fn still_fails(cron_job: &ProblemObject, since_ms: i64, look: &Look) -> bool {
     !spec.suspend && !status.last_successful_time.is_some_and(is_later)
 }
 
+/// The time of a CronJob's first run after its last success, unless that is the run that has failed at `end`.
+/// By default a CronJob keeps only its last failed Job.
+fn first_bad_run(cron_job: &ProblemObject, end: Time, look: &Look) -> Option<Time> {
+    let stored = StoredDocument::of(cron_job.get(look.view)?)?;
+    let success = stored.object.content::<CronJob>()?.status.last_successful_time;
+    let first = next_time(stored.spec_json(), success.or(stored.meta().creation_timestamp)?)?;
+    (next_time(stored.spec_json(), first)?.seconds <= end.seconds).then_some(first)
+}
+
 /// If the failed Job is gone, nothing shows its failure while the next run is active.
 fn hold_failed_runs(look: &mut Look) {
     let failed = look.before.iter().filter(|(id, _)| id.kind == ProblemKind::JobFailed);
@@ -179,7 +196,8 @@ impl<'a> Case<'a> {
         });
         let (waits_since_ms, nodes_ready_ms): (Vec<i64>, Vec<i64>) = waits.unzip();
         // A workload whose machines were off for the night gets its whole time again.
-        let earliest_ms = nodes_ready_ms.into_iter().fold(look.timers.steady_since_ms, i64::max);
+        let started_ms = if look.facts.is_mere_restart { i64::MIN } else { look.timers.steady_since_ms };
+        let earliest_ms = nodes_ready_ms.into_iter().fold(started_ms, i64::max);
         for finding in self.findings.iter_mut().filter(|finding| finding.since.is_none()) {
             let young_from_ms = look.timers.now_ms - look.patience.ms(finding.problem.id.kind.lasts_s());
             let created_lately_ms = || {
@@ -197,17 +215,42 @@ impl<'a> Case<'a> {
         if subject.kind == Kind::CronJob.name() {
             let ended_ms = |finding: &Finding| finding.since.map_or(0, |time| time.unix_ms());
             let failed = self.findings.extract_if(.., |finding| finding.problem.id.kind == ProblemKind::JobFailed);
-            let newest = failed.max_by_key(ended_ms).filter(|newest| still_fails(subject, ended_ms(newest), look));
-            self.findings.extend(newest);
+            let failed = Vec::from_iter(failed.filter(|run| still_fails(subject, ended_ms(run), look)));
+            let oldest = failed.iter().filter_map(|run| run.since).min_by_key(Time::unix_ms);
+            let first_since =
+                oldest.filter(|_| look.is_first).and_then(|end| first_bad_run(subject, end, look)).or(oldest);
+            let newest = failed.into_iter().max_by_key(ended_ms);
+            self.findings.extend(newest.map(|newest| Finding { first_since, ..newest }));
         }
     }
 
-    /// Sets aside the pods that have waited long only because of a node or a lost claim.
+    /// Marks the pods that have waited for some time, and will not start by themselves.
+    fn find_blocked(&mut self, look: &mut Look) {
+        let (mut read, mut is_blocked) = (0, false);
+        for found in self.symptoms.iter_mut().filter(|found| found.symptom.fits(ProblemKind::PodNotStarting)) {
+            let Symptom::Waits(wait) = found.symptom else { continue };
+            if !look.has_come_ms(wait.since_ms.saturating_add(look.patience.ms(BLOCKED_S))) {
+                continue;
+            }
+            if read < MAX_READ_PODS {
+                read += 1;
+                let stored = look.view.get(Kind::Pod, found.key);
+                let pod = stored.as_ref().and_then(|stored| stored.as_pod());
+                is_blocked = pod.is_some_and(|pod| pods::is_blocked(pod, wait, look.view));
+            }
+            found.is_blocked = is_blocked;
+        }
+    }
+
+    /// Sets aside the pods that wait only because of a node or a lost claim.
     fn excuse_waits(&mut self, subject: &ProblemObject, nodes: &mut SuspectNodes, look: &mut Look) {
-        let (mut read, mut obstacle) = (0, None);
+        let (mut read, mut obstacle, has_closed_node) = (0, None, nodes.has_closed());
         for waiting in std::mem::take(&mut self.symptoms) {
             let kinds = [ProblemKind::PodUnschedulable, ProblemKind::PodNotStarting];
-            if !kinds.iter().any(|kind| waiting.symptom.fits(*kind)) || !choice::is_due(waiting, false, look) {
+            // The first message about a node must name the pods that wait for it, however young they are.
+            let may_need_node = has_closed_node && waiting.symptom.fits(ProblemKind::PodUnschedulable);
+            let may_have_obstacle = kinds.iter().any(|kind| waiting.symptom.fits(*kind));
+            if !(may_need_node || (may_have_obstacle && choice::is_due(waiting, false, look))) {
                 self.symptoms.push(waiting);
                 continue;
             }

@@ -4,7 +4,7 @@
 use minipod_api_types::ClusterView;
 use minipod_decisions::{
     needed_config,
-    pod_stage::{crash, describe_end, has_begun, stage_of_container},
+    pod_stage::{crash, describe_end, ends, has_begun, stage_of_container},
 };
 use minipod_proto::{
     Resource, resize,
@@ -12,7 +12,7 @@ use minipod_proto::{
     v1::{Container, ContainerStatus, Pod},
 };
 
-use super::{Symptom, Wait, all_containers, wait::refusal_of_scheduler, waiting};
+use super::{Symptom, Wait, all_containers, streak::has_ended_itself, wait::refusal_of_scheduler, waiting};
 use crate::{ProblemKind, problem::counted};
 
 /// The cause, and the container whose log may show more. `warning` is the newest event that says why the node cannot
@@ -31,6 +31,16 @@ pub(crate) fn describe(pod: &Pod, symptom: Symptom, warning: Option<&str>, view:
     (cause, if container.is_some_and(|(_, status)| has_begun(status)) { name.clone() } else { String::new() })
 }
 
+/// Whether a waiting pod cannot start until somebody mends its spec, or provides a ConfigMap or a Secret.
+pub(crate) fn is_blocked(pod: &Pod, wait: &Wait, view: &dyn ClusterView) -> bool {
+    match all_containers(pod).find(|(spec, _)| spec.name == wait.container).map(|(_, status)| waiting(status).0) {
+        Some("CreateContainerConfigError" | "CreateContainerError") => true,
+        // An init container that runs may create the missing object.
+        Some("") => false,
+        _ => needed_config::missing(pod, view).is_some(),
+    }
+}
+
 fn of_streak(pod: &Pod, spec: &Container, status: &ContainerStatus) -> Option<String> {
     let restarts = counted(usize::try_from(status.restart_count).unwrap_or(0), "restart");
     Some(format!("{} ({restarts})", of_last_failure(pod, spec, status)?))
@@ -38,6 +48,10 @@ fn of_streak(pod: &Pod, spec: &Container, status: &ContainerStatus) -> Option<St
 
 fn of_last_failure(pod: &Pod, spec: &Container, status: &ContainerStatus) -> Option<String> {
     let (_, end) = crash(pod, spec, status)?;
+    if end.exit_code == 0 && has_ended_itself(spec, end) {
+        let advice = "but its pod wants it to keep running; a task that ends belongs in a Job";
+        return Some(format!("{}, {advice}", describe_end(spec, end)));
+    }
     if end.reason != "OOMKilled" {
         return Some(describe_end(spec, end));
     }
@@ -62,7 +76,8 @@ fn of_failed_pod(pod: &Pod) -> (String, String) {
         None if status.reason.is_empty() => "the pod has failed".to_owned(),
         None => format!("the pod has failed ({}): {}", status.reason, status.message),
     };
-    (cause, failed.map(|(spec, _)| spec.name.clone()).unwrap_or_default())
+    let has_run = failed.filter(|(_, status)| ends(status).next().is_some_and(|end| end.reason != "StartError"));
+    (cause, has_run.map(|(spec, _)| spec.name.clone()).unwrap_or_default())
 }
 
 fn of_wait(

@@ -11,7 +11,11 @@ use minipod_proto::{
     v1::{Container, ContainerStatus, Pod},
 };
 
-pub(crate) use self::{causes::describe, streak::Streak, wait::Wait};
+pub(crate) use self::{
+    causes::{describe, is_blocked},
+    streak::Streak,
+    wait::Wait,
+};
 use crate::{Patience, ProblemKind, ProblemObject};
 
 /// A pod that does not serve, or has failed lately.

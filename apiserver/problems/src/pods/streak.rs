@@ -42,6 +42,8 @@ pub(crate) struct Streak {
     pub may_be_older: bool,
     /// Whether the last failure was a kill for memory.
     pub is_out_of_memory: bool,
+    /// Whether the program has ended the last bad run by itself. Only then does its log tell the cause.
+    pub has_ended_itself: bool,
     is_of_job: bool,
     /// The start of the present run. `None` while the container waits for its restart.
     calm_since_ms: Option<i64>,
@@ -89,6 +91,7 @@ impl Streak {
             period_ms: run_ms.saturating_add(delay_ms(status).unwrap_or(0).clamp(1_000, DELAY_MS.1)),
             may_be_older: earlier.is_some_and(|earlier| earlier.may_be_older),
             is_out_of_memory: end.reason == "OOMKilled",
+            has_ended_itself: has_ended_itself(spec, end),
             is_of_job: pod.meta().controller().is_some_and(|owner| owner.kind == Kind::Job.name()),
             calm_since_ms: (!is_down).then(|| started_at(status).map_or(last_ms, |start| start.unix_ms().max(last_ms))),
             calm_ms: run_ms.saturating_mul(3).clamp(patience.ms(CALM_S.0), patience.ms(CALM_S.1)),
@@ -135,6 +138,16 @@ impl Streak {
     /// Whether the last failure is a problem by itself. A Job tries again, and has its own verdict.
     pub fn is_grave(&self) -> bool {
         self.is_out_of_memory && !self.is_of_job
+    }
+}
+
+/// A program may answer the TERM after a failed probe with the exit code 0.
+pub(super) fn has_ended_itself(spec: &Container, end: &ContainerStateTerminated) -> bool {
+    let may_kill = spec.liveness_probe.iter().chain(&spec.startup_probe).any(|it| it.failure_threshold < i32::MAX);
+    match end.exit_code {
+        0 => !may_kill,
+        137 | 143 => false,
+        _ => end.reason == "Error",
     }
 }
 

@@ -11,7 +11,8 @@
 //! | `pod NAME OWNER NODE` | creates a pod; `-` is no owner or no node |
 //! | `runs POD`, `ready POD`, `waits POD REASON MESSAGE`, `exits POD CODE REASON`, `fails POD REASON` | changes a pod |
 //! | `crashes POD TIMES RUN REASON` | lets a pod fail after each run, with the delays of a node |
-//! | `+TIME`, `off TIME`, `leader` | lets time pass, restarts the API server after a pause, changes the leader |
+//! | `+TIME`, `off TIME`, `leader` | lets time pass, boots the API server's machine after a pause, changes the leader |
+//! | `restart`, `age TIME` | restarts only the API server, expects the age of the first problem |
 //! | `skew SECONDS`, `scheduler gone\|back` | shifts the times that objects get, sets a fact |
 //! | `= PROBLEM // PROBLEM` | expects problems, each as pieces of its text between `…` |
 //! | `news N` | expects so many beginnings and ends so far |
@@ -141,7 +142,15 @@ impl Story {
             ["crashes", pod, times, run, reason] => self.crash(pod, times.parse().expect("a number"), run, reason),
             ["off", time] => {
                 self.timers = self.timers.after(0, self.timers.now_ms + milliseconds(time));
+                self.facts.is_mere_restart = false;
                 self.tracker = self.new_tracker();
+            }
+            ["restart"] => {
+                (self.timers.steady_since_ms, self.facts.is_mere_restart) = (self.timers.now_ms, true);
+                self.tracker = self.new_tracker();
+            }
+            ["age", time] => {
+                assert_eq!(self.timers.now_ms - self.report.problems[0].since.unix_ms(), milliseconds(time));
             }
             ["leader"] => self.tracker = self.new_tracker(),
             ["skew", seconds] => self.skew_s = seconds.parse().expect("a number"),
@@ -259,7 +268,7 @@ impl Story {
         let (ready, reason, of_pods, message) = match state {
             "ready" => ("Ready=True", "AgentReady", "", ""),
             "off" => ("Ready=False", "NodeShutdown", "NodeShutdown", "the machine has shut down"),
-            _ => ("Ready=Unknown", "NodeSilent", "NodeNotReady", "the node has not been heard from"),
+            _ => ("Ready=Unknown", "NodeSilent", "NodeNotReady", "the node has not been heard from for more than 15 s"),
         };
         self.put(Kind::Node, name, json!({"metadata": {"labels": {"name": name}}}));
         self.set_condition(Kind::Node, name, ready, reason, message);
