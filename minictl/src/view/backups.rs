@@ -58,7 +58,8 @@ fn or(text: &str, otherwise: &str) -> String {
     if text.is_empty() { otherwise } else { text }.to_owned()
 }
 
-fn counted(number: u64, noun: &str) -> String {
+/// Such as `1 file` or `2 files`.
+pub fn counted(number: u64, noun: &str) -> String {
     format!("{number} {noun}{}", if number == 1 { "" } else { "s" })
 }
 

@@ -4,6 +4,7 @@ use minipod_proto::claim_data::{Role, Spare, Standby};
 use minipod_proto::v1::{PersistentVolumeClaim, Pod, Time, measured_claims::Claim as Measured};
 use minipod_proto::{Resource, claims, templates};
 
+use super::backups::counted;
 use super::table::Table;
 use super::{age, columns, text, why_placement};
 
@@ -129,7 +130,8 @@ pub fn facts(claim: &PersistentVolumeClaim, measured: Option<&Measured>, now: Ti
         return Vec::new();
     }
     let data = claim.data();
-    let mut facts = Vec::from_iter(measured.map(|it| ("Used", format!("{} in {} files", used(it), it.files))));
+    let mut facts =
+        Vec::from_iter(measured.map(|it| ("Used", format!("{} in {}", used(it), counted(it.files, "file")))));
     let is_full = measured.is_some_and(|it| it.bytes >= claim.capacity_bytes() / 10 * 9);
     if is_full && data.standby_policy().is_some() {
         let size = claim.capacity().unwrap_or_default();

@@ -203,6 +203,6 @@ pub fn job_failure(job: &Object) -> Option<String> {
 
 /// Whether a Service gets or loses its cluster IP. No patch can do that.
 pub fn needs_new_service(stored: &Object, planned: &Object) -> bool {
-    let is_headless = |service: &Object| Service::of(service).spec.cluster_ip == "None";
+    let is_headless = |service: &Object| Service::of(service).spec.is_headless();
     planned.kind_of() == Some(Kind::Service) && is_headless(stored) != is_headless(planned)
 }

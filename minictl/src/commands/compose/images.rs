@@ -8,6 +8,7 @@ use clap::Args;
 use futures_util::future::join_all;
 use minipod_client::{ClientError, Query};
 use minipod_cluster_images::ClusterImage;
+use minipod_component_base::version;
 use minipod_compose::{ComposePlan, PinnedImages, PlannedService};
 use minipod_compose_file::ComposeProject;
 use minipod_proto::v1::{Node, Object};
@@ -209,7 +210,7 @@ fn build(
 ) -> Result<EngineImage, CliError> {
     let (image, build) = (service.image.as_str(), service.build.clone().unwrap_or_default().value);
     let written = project.services.get(&service.name).and_then(|written| written.platform.as_ref());
-    let own = if cfg!(target_arch = "aarch64") { "arm64" } else { "amd64" };
+    let own = version::architecture();
     let of_nodes = architectures.first().filter(|_| !architectures.contains(own)).map(|name| format!("linux/{name}"));
     let platform = written.map(|platform| platform.value.as_str()).or(of_nodes.as_deref());
     let image_of = |name: &str| all.iter().find(|other| other.name == name).map(|other| other.image.as_str());

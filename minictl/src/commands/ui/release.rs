@@ -7,6 +7,7 @@ use minipod_proto::v1::Object;
 use minipod_proto::{Kind, templates};
 
 use super::workloads::ROLLING_KINDS;
+use crate::view::backups::counted;
 use crate::view::progress::{self, UpdateProgress};
 
 const REVISION: &str = "deployment.kubernetes.io/revision";
@@ -54,7 +55,7 @@ pub fn facts(app: &Object, mut revisions: Vec<&RevisionSummary>) -> Vec<TitledFa
 
     let mut facts = Vec::new();
     for set in &revisions {
-        let pods = format!(", with {} pod{}", set.pods, if set.pods == 1 { "" } else { "s" });
+        let pods = format!(", with {}", counted(set.pods.unsigned_abs(), "pod"));
         facts.extend(set.facts("Revision", "Image", &pods));
     }
     facts.extend(match &progress {
