@@ -117,8 +117,8 @@ impl HollowNode {
                     // Cancel safe: if the other branch wins, no tick is lost.
                     _ = ticks.tick() => {
                         sequence += 1;
-                        let heartbeat = AgentMessage { message: Some(Message::Heartbeat(Heartbeat { sequence, server_time_ms: 0 })) };
-                        if sender.send(heartbeat).await.is_err() { return }
+                        let message = Some(Message::Heartbeat(Heartbeat { sequence, server_time_ms: 0 }));
+                        if sender.send(AgentMessage { message }).await.is_err() { return }
                     }
                 }
             }
