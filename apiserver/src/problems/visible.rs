@@ -77,7 +77,7 @@ impl Viewer<'_> {
             list.is_partial |= self.asks_for(&problem.namespace);
             for namespace in problem.affected_pods.keys() {
                 if self.asks_for(namespace) && self.may_list(Kind::Pod, namespace) {
-                    add(&mut list, || for_team(problem, namespace));
+                    add(&mut list, || in_namespace(problem, namespace));
                 }
             }
         }
@@ -93,15 +93,11 @@ fn add(list: &mut ProblemList, problem: impl FnOnce() -> Option<Problem>) {
     }
 }
 
-/// A problem as the team of a namespace sees it. `None` if the problem does not concern the namespace.
+/// A problem of the cluster as the team of a namespace sees it. `None` if no pod of the namespace suffers from it.
+///
+/// The original cause names the workloads of other teams, and the original command needs an administrator.
 #[must_use]
 pub fn in_namespace(problem: &Problem, namespace: &str) -> Option<Problem> {
-    if problem.namespace == namespace { Some(problem.clone()) } else { for_team(problem, namespace) }
-}
-
-/// A problem of the cluster from which the pods of a namespace suffer. The original cause names the workloads of other
-/// teams, and the original command needs an administrator.
-fn for_team(problem: &Problem, namespace: &str) -> Option<Problem> {
     let count = *problem.affected_pods.get(namespace)?;
     let (pods, suffer) = if count == 1 { ("pod", "suffers") } else { ("pods", "suffer") };
     let culprit = problem.object_kind.to_lowercase();

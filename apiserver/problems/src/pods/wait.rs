@@ -11,7 +11,7 @@ use minipod_proto::{
     v1::{Container, ContainerStatus, Pod, Probe, Time},
 };
 
-use super::{helpers, is_behind, sidecar_of, streak::restarts_always, waiting};
+use super::{all_containers, helpers, is_behind, sidecar_of, streak::restarts_always, waiting};
 use crate::{ProblemKind, ProblemObject};
 
 /// The state of a pod that does not serve.
@@ -111,7 +111,7 @@ impl Wait {
         Some(Wait {
             container: name.to_owned(),
             sidecar: sidecar_of(pod, name),
-            granted_s: pod_stage::containers(pod).chain(helpers(pod)).map(seconds_to_start).max().unwrap_or(0),
+            granted_s: all_containers(pod).map(seconds_to_start).max().unwrap_or(0),
             ..Wait::new(kind_on_node(pod, culprit), times)
         })
     }
