@@ -63,6 +63,8 @@ fn a_standby_copy_that_stays_old_or_missing_is_named() {
     for (copy, want) in [(None, "is missing"), (Some(("b", -3_600)), "in the future")] {
         Scene::new([with_standby("a", copy, "")]).lists("").pass(300).lists(want);
     }
+    let mut scene = Scene::new([with_standby("a", Some(("lost", 900)), "no answer")]);
+    scene.lists("").put(with_standby("a", Some(("b", 900)), "no answer")).lists("").pass(180).lists("ClaimCopyOld");
     let moved = object(Kind::VolumeMove, "shop", "spec: {claim: data}, status: {phase: Succeeded, finishedAt: @10}");
     Scene::new([with_standby("a", None, "busy"), moved]).lists("").pass(290).lists("is missing: busy");
 }
