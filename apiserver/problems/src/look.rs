@@ -133,6 +133,11 @@ impl Look<'_> {
         self.set_aside(id, Delay::Hidden);
     }
 
+    /// Says that a state has not had its time yet since the API server has started.
+    pub fn postpone(&mut self, id: ProblemId) {
+        self.set_aside(id, Delay::Young);
+    }
+
     /// Whether a state that another problem has hidden still has time to end. If so, this notes the state.
     pub fn may_recover(&mut self, id: &ProblemId) -> bool {
         let latest_ms = self.timers.now_ms + self.patience.ms(SETTLE_S);

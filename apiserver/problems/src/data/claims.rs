@@ -186,8 +186,5 @@ fn find_old_standby(look: &mut Look, claim: &Claim, data: &DataRecord, change: O
     } else {
         look.name_early(&problem);
     }
-    // The copy needs a round after the return of its node.
-    if is_part_of_other || !look.may_recover(&problem.id) {
-        report_quietly(look, is_part_of_other, since, problem);
-    }
+    report_quietly(look, is_part_of_other, since, problem);
 }

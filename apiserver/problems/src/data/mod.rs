@@ -37,7 +37,7 @@ pub use self::{
         StoreMemberFacts,
     },
 };
-use crate::{Problem, look::Look, problem::minictl};
+use crate::{Problem, ProblemKind, look::Look, problem::minictl};
 
 const DAY_S: i64 = 86_400;
 /// A healthy move, restore or first standby copy may wait this long.
@@ -91,7 +91,8 @@ fn report_quietly(look: &mut Look, is_part_of_other: bool, since: Option<Time>, 
     // While the store takes no writes, all work stands still and all statuses grow old.
     if is_part_of_other || (store::stops_work(&look.facts.data.store) && !look.has_begun(&problem.id)) {
         look.hide(problem.id);
-    } else {
+    } else if problem.id.kind == ProblemKind::ClaimLost || !look.may_recover(&problem.id) {
+        // A copy, a backup or a move needs time after the return of its node or of the store. Lost data stays lost.
         look.report(since, problem);
     }
 }
@@ -107,7 +108,12 @@ fn report_overdue(look: &mut Look, is_part_of_other: bool, start: Time, limit_s:
     if look.has_come(start.plus_seconds(limit_s)) {
         let has_had_time =
             look.has_begun(&problem.id) || look.has_come_ms(look.timers.end_ms(start.unix_ms(), limit_s));
-        report_unless(look, is_part_of_other || !has_had_time, Some(start.plus_seconds(limit_s)), problem);
+        if has_had_time || is_part_of_other {
+            report_unless(look, is_part_of_other, Some(start.plus_seconds(limit_s)), problem);
+        } else {
+            look.name_early(&problem);
+            look.postpone(problem.id);
+        }
     }
 }
 

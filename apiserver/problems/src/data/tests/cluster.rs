@@ -58,6 +58,8 @@ fn a_store_that_stops_all_work_is_the_only_problem() {
     scene.facts.servers = vec![ApiServerFacts { snapshot_failure: failure(900), ..server("own") }];
     scene.facts.store.unreachable = failure(900);
     scene.lists("StoreDown").facts.store.unreachable = None;
+    // The move and the snapshot get time to succeed.
+    scene.lists("").pass(180);
     assert_eq!(scene.report().problems.len(), 2);
 }
 
