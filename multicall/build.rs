@@ -6,6 +6,8 @@ use std::process::Command;
 /// The environment variable that names the commit. It is for builds without a git repository, such as from a source
 /// archive.
 const COMMIT: &str = "MINIPOD_COMMIT";
+/// The environment variable that names a file for the linker's map, which `cargo xtask code-order` reads.
+const LINKER_MAP: &str = "MINIPOD_LINKER_MAP";
 /// With an older C library, a program with packed relocations crashes at its start.
 const GLIBC_WITH_PACKED_RELOCATIONS: (u32, u32) = (2, 36);
 
@@ -18,10 +20,25 @@ pub fn main() {
     // would add to the memory use of every daemon.
     if variable("PROFILE") == "release" && links_with_lld() {
         println!("cargo:rustc-link-arg-bins=-Wl,--icf=all");
+        order_code();
         // Packed relocations (RELR) make the program about 2 MB smaller.
         if glibc_version().is_some_and(|version| version >= GLIBC_WITH_PACKED_RELOCATIONS) {
             println!("cargo:rustc-link-arg-bins=-Wl,-z,pack-relative-relocs");
         }
+    }
+}
+
+/// Puts the functions of a quiet cluster side by side; see docs/design/code-order.md.
+fn order_code() {
+    let script = Path::new(&variable("CARGO_MANIFEST_DIR")).join("code-order.ld");
+    // The package of `cargo install` has no script: the patterns match only after link-time optimisation.
+    if script.exists() {
+        println!("cargo:rerun-if-changed={}", script.display());
+        println!("cargo:rustc-link-arg-bins=-T{}", script.display());
+    }
+    println!("cargo:rerun-if-env-changed={LINKER_MAP}");
+    if let Ok(map) = std::env::var(LINKER_MAP) {
+        println!("cargo:rustc-link-arg-bins=-Wl,--no-demangle,-Map={map}");
     }
 }
 

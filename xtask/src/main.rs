@@ -3,6 +3,7 @@
 
 mod bench;
 mod chaos;
+mod code_order;
 mod compose;
 mod conformance;
 mod debian_root;
@@ -52,6 +53,7 @@ usage: cargo xtask COMMAND
   conformance --programs DIR [--focus REGEX] [--skip REGEX] [--label-filter QUERY] [--bin-dir DIR]
                          run Kubernetes' conformance suite from DIR against two new clusters
                          (docs/development/conformance.md)
+  code-order              make multicall/code-order.ld, which keeps the code of a quiet cluster in few pages
   picture                 make docs/page.png: `minictl ui` for a real cluster with the examples and one problem
   setup                   install the Debian packages that are missing
   images                  build target/images/*.oci.tar from Debian's packages, those of the example tomcat-war too
@@ -86,6 +88,7 @@ fn main() -> ExitCode {
         ["install-test"] => install_test::run(),
         ["judge"] => judge::run(),
         ["conformance", arguments @ ..] => conformance::run(arguments),
+        ["code-order", arguments @ ..] => code_order::run(arguments),
         ["picture"] => picture(),
         ["setup"] => [setup::BASE, setup::QUEUE, setup::CHAOS].into_iter().try_for_each(setup::install),
         ["images"] => setup::install(setup::BASE).and_then(|()| images::build_all()),

@@ -107,6 +107,9 @@ pub const BROWSER: &[Need] = &[
 /// Packages that `cargo xtask picture` needs in addition to [`BROWSER`].
 pub const PICTURE: &[Need] = &[need("pngquant", "pngquant", "makes the picture small")];
 
+/// Packages that `cargo xtask code-order` needs.
+pub const CODE_ORDER: &[Need] = &[need("valgrind", "valgrind", "lists the functions that have run")];
+
 /// Packages that the test of docs/guides/first-hour.md needs.
 pub const FIRST_HOUR: &[Need] = &[
     need("podman", "podman", "builds the app's image"),

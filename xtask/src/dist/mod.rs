@@ -16,7 +16,7 @@ use std::process::Command;
 pub const PROGRAMS: [&str; 3] = ["minipod", "minipod-podshim", "minipod-pause"];
 /// The limit of an installed release's size, just above the present one. A new capability may raise it by its measured
 /// size.
-const MAX_INSTALLED_BYTES: u64 = 83_000_000;
+const MAX_INSTALLED_BYTES: u64 = 86_000_000;
 
 /// An optimised profile of the root's `Cargo.toml`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -107,9 +107,16 @@ pub fn run(arguments: &[&str]) -> Result<(), String> {
 /// When the build fails.
 pub fn build(platform: Platform, profile: Profile, more: &[&str]) -> Result<(), String> {
     run::step(&format!("build with the profile {}", profile.name()));
+    run::command(&mut build_command(platform, profile, more))
+}
+
+/// The command of [`build`].
+pub fn build_command(platform: Platform, profile: Profile, more: &[&str]) -> Command {
+    let mut cargo = platform.cargo_build();
     // With fewer packages than the workspace, cargo would choose other features for the dependencies.
     let programs = PROGRAMS.iter().chain(more).flat_map(|name| ["--bin", name]);
-    run::command(platform.cargo_build().args([profile.argument(), "--locked", "--workspace"]).args(programs))
+    cargo.args([profile.argument(), "--locked", "--workspace"]).args(programs);
+    cargo
 }
 
 /// Installs the programs of an optimised build below `prefix`, with their symbolic links and the examples. Returns the

@@ -1,0 +1,98 @@
+//! `cargo xtask code-order`: finds the functions that run in a quiet cluster, and writes the linker script that puts
+//! them side by side. docs/design/code-order.md has the reasons.
+
+mod script;
+
+use std::collections::BTreeSet;
+use std::fs;
+use std::os::unix::fs::PermissionsExt as _;
+use std::path::{Path, PathBuf};
+use std::process::Command;
+use std::time::Duration;
+
+use crate::dist::{self, Profile};
+use crate::platform::Platform;
+use crate::{images, run, setup};
+
+const SCRIPT: &str = "multicall/code-order.ld";
+/// With this variable, `multicall/build.rs` lets the linker write its map.
+const MAP_VARIABLE: &str = "MINIPOD_LINKER_MAP";
+const MAP: &str = "minipod.map";
+/// The daemons that run in callgrind. A node agent does not become ready in it.
+const PROFILED: [&str; 2] = ["apiserver", "scheduler"];
+const CLUSTER: &str = "code-order";
+/// Long enough for the tasks that run once a minute.
+const REST: Duration = Duration::from_secs(65);
+
+/// Builds a release, or takes the programs and the map in the directory of `--programs`.
+///
+/// # Errors
+/// When the build fails, or the cluster does not work.
+pub fn run(arguments: &[&str]) -> Result<(), String> {
+    let built = match arguments {
+        [] => build()?,
+        ["--programs", dir] => fs::canonicalize(dir).map_err(|e| format!("--programs {dir}: {e}"))?,
+        _ => return Err(format!("code-order takes only --programs DIR, not {}", arguments.join(" "))),
+    };
+    let map = run::read(&built.join(MAP))?;
+    setup::install(setup::CODE_ORDER)?;
+    let work = run::target().join(CLUSTER);
+    let _ = fs::remove_dir_all(&work);
+    prepare(&built, &work)?;
+    run::step("run a small cluster in callgrind");
+    let used = use_cluster(&work);
+    // callgrind writes a profile when its program ends.
+    used.and(run::command(minictl(&work).args(["down", CLUSTER])))?;
+    let profiles: Result<Vec<String>, String> = PROFILED.iter().map(|part| run::read(&work.join(part))).collect();
+    let profiles = profiles?;
+    let have_run = BTreeSet::from_iter(profiles.iter().flat_map(|profile| script::functions_of(profile)));
+    images::write(&run::root().join(SCRIPT), &script::make(&map, &have_run)?)?;
+    run::step(&format!("{} functions have run; the next release is linked with the new {SCRIPT}", have_run.len()));
+    Ok(())
+}
+
+fn build() -> Result<PathBuf, String> {
+    setup::install(setup::BASE).and_then(|()| images::build_base())?;
+    let built = Platform::Native.programs_dir(Profile::Release);
+    run::command(dist::build_command(Platform::Native, Profile::Release, &[]).env(MAP_VARIABLE, built.join(MAP)))?;
+    Ok(built)
+}
+
+/// Makes a directory of programs for `minictl up`, in which scripts stand for the profiled daemons.
+fn prepare(built: &Path, work: &Path) -> Result<(), String> {
+    images::make_dir(work)?;
+    let link = |program: &str, name: &str| images::link(&built.join(program).to_string_lossy(), &work.join(name));
+    dist::PROGRAMS.iter().try_for_each(|program| link(program, program))?;
+    ["minictl", "minipod-nodeagent"].iter().try_for_each(|name| link("minipod", name))?;
+    for part in PROFILED {
+        let file = work.join(format!("minipod-{part}"));
+        let options = "--quiet --tool=callgrind --demangle=no --compress-strings=no";
+        let start = format!(r#"exec valgrind {options} --callgrind-out-file="$dir/{part}" "$dir/minipod" {part} "$@""#);
+        images::write(&file, &format!("#!/bin/sh\ndir=$(dirname \"$0\")\n{start}\n"))?;
+        let executable = fs::Permissions::from_mode(0o755);
+        fs::set_permissions(&file, executable).map_err(|e| format!("make {} executable: {e}", file.display()))?;
+    }
+    Ok(())
+}
+
+/// Starts one node with the example shop and an alarm target, and lets them rest.
+fn use_cluster(work: &Path) -> Result<(), String> {
+    let mut up = minictl(work);
+    up.args(["up", "--isolated", "--node=a", "--name", CLUSTER, "--bin-dir"]).arg(work);
+    let said = run::output(up.arg("--images").arg(images::dir()))?;
+    let server = said.lines().find_map(|line| line.strip_prefix("export MINIPOD_SERVER="));
+    let server = server.ok_or_else(|| format!("`minictl up` has named no server: {said}"))?;
+    // The target gets no message, because the cluster has no problem.
+    let add_target = format!("alarms add quiet {server} --format=alertmanager --no-test");
+    for words in [&add_target, "apply -f deploy/examples/shop.yaml", "rollout status deployment/shop", "problems"] {
+        run::command(minictl(work).env("MINIPOD_SERVER", server).args(words.split(' ')))?;
+    }
+    std::thread::sleep(REST);
+    Ok(())
+}
+
+fn minictl(work: &Path) -> Command {
+    let mut minictl = Command::new(work.join("minictl"));
+    minictl.current_dir(run::root());
+    minictl
+}

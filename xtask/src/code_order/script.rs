@@ -1,0 +1,134 @@
+//! Makes the linker script from the linker's map and the names of the functions that have run.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+/// A pattern may also match this many bytes of functions that have not run. A larger value gives fewer patterns.
+const SLACK_BYTES: u64 = 8_000;
+/// The longest pattern. Names of generic functions have hundreds of characters.
+const LONGEST_PATTERN: usize = 80;
+const TEXT: &str = ".text";
+/// The start of the hash at the end of a function's name. The hash changes with the dependencies of the crate.
+const HASH: &str = "17h";
+const COLUMNS: usize = 120;
+
+const HEAD: &str = "\
+/* Made by `cargo xtask code-order`; docs/design/code-order.md has the reasons. Each entry has a crate, and the
+   beginnings of the names of its functions that run in a quiet cluster. A pattern without a match does no harm. */
+OVERWRITE_SECTIONS { .text : {
+";
+
+/// The section of one function.
+struct Section<'a> {
+    name: &'a str,
+    bytes: u64,
+    has_run: bool,
+}
+
+/// The names of the functions in a profile that callgrind has written with `--compress-strings=no`.
+pub fn functions_of(profile: &str) -> impl Iterator<Item = &str> {
+    // callgrind appends `'2` to a function that has called itself.
+    profile.lines().filter_map(|line| line.strip_prefix("fn=")?.split('\'').next())
+}
+
+/// A script for lld that puts the functions that have run before all others.
+///
+/// # Errors
+/// When the map has none of these functions.
+pub fn make(map: &str, have_run: &BTreeSet<&str>) -> Result<String, String> {
+    let mut entries = String::new();
+    for (name, sections) in sections_by_crate(map, have_run) {
+        let mut patterns = Vec::new();
+        add_patterns(Vec::from_iter(&sections), TEXT.len(), &mut patterns);
+        if !patterns.is_empty() {
+            entries.push_str(&wrapped(format!("*.{name}-*("), &patterns));
+        }
+    }
+    if entries.is_empty() {
+        return Err("the linker's map has no function of the profiles: are both of the same program?".into());
+    }
+    Ok(format!("{HEAD}{entries}*(.text .text.*)\n}} }}\n"))
+}
+
+/// Reads lld's map. A line has two addresses, a size, an alignment, and either `FILE:(SECTION)` or a symbol of the
+/// section above it. Identical functions share one section, which then has all of their symbols.
+fn sections_by_crate<'a>(map: &'a str, have_run: &BTreeSet<&str>) -> BTreeMap<&'a str, Vec<Section<'a>>> {
+    let mut crates = BTreeMap::<&str, Vec<Section>>::new();
+    let mut present = None;
+    for line in map.lines() {
+        let words = Vec::from_iter(line.split_whitespace());
+        let [_, _, size, _, .., last] = words[..] else { continue };
+        if let Some((file, name)) = last.strip_suffix(')').and_then(|input| input.rsplit_once(":(")) {
+            present = crate_of(file).filter(|_| name.starts_with(TEXT));
+            let section = Section { name, bytes: u64::from_str_radix(size, 16).unwrap_or(0), has_run: false };
+            if let Some(name) = present {
+                crates.entry(name).or_default().push(section);
+            }
+        } else if let Some(section) = present.and_then(|name| crates.get_mut(name)?.last_mut()) {
+            section.has_run |= have_run.contains(last);
+        }
+    }
+    crates
+}
+
+/// With link-time optimisation, rustc names a crate's object file `minipod-HASH.CRATE-HASH.….rcgu.o`.
+fn crate_of(file: &str) -> Option<&str> {
+    let name = file.rsplit('/').next()?.strip_suffix(".rcgu.o")?;
+    Some(name.split('.').nth(1)?.split_once('-')?.0)
+}
+
+/// Adds the shortest beginnings, of at least `length` characters, that cover the sections that have run.
+fn add_patterns<'a>(sections: Vec<&Section<'a>>, length: usize, patterns: &mut Vec<&'a str>) {
+    let mut groups = BTreeMap::<&str, Vec<&Section>>::new();
+    for section in sections {
+        groups.entry(section.name.get(..length).unwrap_or(section.name)).or_default().push(section);
+    }
+    for (start, group) in groups.into_iter().filter(|(_, group)| group.iter().any(|section| section.has_run)) {
+        let unused_bytes: u64 = group.iter().filter(|section| !section.has_run).map(|section| section.bytes).sum();
+        let is_whole_name = start.len() < length || start.ends_with(HASH);
+        if unused_bytes <= SLACK_BYTES || is_whole_name || length >= LONGEST_PATTERN {
+            patterns.push(start);
+        } else {
+            add_patterns(group, length + 1, patterns);
+        }
+    }
+}
+
+fn wrapped(mut text: String, patterns: &[&str]) -> String {
+    for pattern in patterns {
+        let used = text.rsplit('\n').next().map_or(0, str::len);
+        text.push_str(if used + pattern.len() + " *)".len() > COLUMNS { "\n  " } else { " " });
+        text.push_str(pattern);
+        text.push('*');
+    }
+    text + ")\n"
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const MAP: &str = "
+        1000 1000 9000 64 .text
+        1000 1000 3000 16 /t/minipod-1a.store-2b.store.3c-cgu.0.rcgu.o.rcgu.o:(.text._ZN5store4read17h01E)
+        1000 1000 3000  1     _ZN5store4read17h01E
+        4000 4000 3000 16 /t/minipod-1a.store-2b.store.3c-cgu.0.rcgu.o.rcgu.o:(.text._ZN5store4read17h02E)
+        4000 4000 3000  1     _ZN5store4read17h02E
+        7000 7000 3000 16 /t/minipod-1a.store-2b.store.3c-cgu.0.rcgu.o.rcgu.o:(.text._ZN5store6repair17h03E)
+        7000 7000 3000  1     _ZN5store6repair17h03E
+        a000 a000   10 16 /t/minipod-1a.small-4d.small.5e-cgu.0.rcgu.o.rcgu.o:(.text._ZN5small1a17h04E)
+        a000 a000   10  1     _ZN5small1a17h04E
+        a000 a000   10  1     _ZN4twin1a17h05E
+        a010 a010   10 16 /t/minipod-1a.cold-6f.cold.7a-cgu.0.rcgu.o.rcgu.o:(.text._ZN4cold1a17h06E)
+        a010 a010   10  1     _ZN4cold1a17h06E
+        a020 a020   10 16 /usr/lib/libc.a(malloc.o):(.text)
+        a020 a020   10  1     malloc";
+
+    #[test]
+    fn patterns_cover_the_functions_that_have_run_and_have_no_hash() {
+        let profile = "fl=a.rs\nfn=_ZN5store4read17h01E'2\n1 2\nfn=_ZN4twin1a17h05E\nfn=malloc\n";
+        let script = make(MAP, &functions_of(profile).collect()).expect("a script");
+        let entries = "*.small-*( .text*)\n*.store-*( .text._ZN5store4read17h*)\n*(.text .text.*)\n} }\n";
+        assert_eq!(script.strip_prefix(HEAD), Some(entries));
+        assert!(make(MAP, &["other"].into()).is_err_and(|error| error.contains("same program")));
+    }
+}
