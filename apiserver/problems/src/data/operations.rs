@@ -25,13 +25,38 @@ struct Operation {
     status: Progress,
 }
 
+impl Operation {
+    /// The operation's kind with the namespace and name of each claim. A later success of the same task ends a failure.
+    fn tasks(&self) -> impl Iterator<Item = (&'static str, &str, &str)> {
+        self.status.claims.iter().map(|claim| (self.kind.name(), &*self.metadata.namespace, &**claim))
+    }
+
+    fn ended_s(&self) -> i64 {
+        self.status.finished_at.unwrap_or_default().seconds
+    }
+}
+
 pub(super) fn find(look: &mut Look) -> ClaimChanges {
     let (moves, restores) = (look.view.list(Kind::VolumeMove, ""), look.view.list(Kind::VolumeRestore, ""));
     let moves = moves.iter().filter_map(|object| VolumeMove::read(object)).map(of_move);
     let restores = restores.iter().filter_map(|object| VolumeRestore::read(object)).map(of_restore);
+    let operations = Vec::from_iter(moves.chain(restores));
+    let mut successes = BTreeMap::new();
+    for operation in operations.iter().filter(|operation| operation.status.phase == Phase::Succeeded) {
+        for task in operation.tasks() {
+            let newest = successes.entry(task).or_insert(i64::MIN);
+            *newest = operation.ended_s().max(*newest);
+        }
+    }
+    for operation in &operations {
+        let is_done_later = |task| successes.get(&task).is_some_and(|ended_s| *ended_s > operation.ended_s());
+        let has_failed = operation.status.phase == Phase::Failed && !operation.status.claims.is_empty();
+        if !(has_failed && operation.tasks().all(is_done_later)) {
+            judge(look, operation);
+        }
+    }
     let mut changes = ClaimChanges::new();
-    for operation in moves.chain(restores) {
-        judge(look, &operation);
+    for operation in operations {
         let Operation { metadata, status, .. } = operation;
         let end = status.phase.is_finished().then(|| status.finished_at.unwrap_or_default());
         for claim in status.claims {

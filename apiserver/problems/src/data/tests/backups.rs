@@ -125,6 +125,19 @@ fn an_operation_that_fails_or_waits_long_is_named() {
 }
 
 #[test]
+fn a_later_success_for_the_same_claim_ends_a_failed_restore() {
+    let restore = |name: &str, claim: &str, status: &str| {
+        let mut restore = object(Kind::VolumeRestore, "shop", &format!("status: {{claims: [{claim}], {status}}}"));
+        restore.meta_mut().expect("metadata").name = name.to_owned();
+        restore
+    };
+    let mut scene = Scene::new([restore("failed", "db", "phase: Failed, finishedAt: @60")]);
+    scene.put(restore("earlier", "db", "phase: Succeeded, finishedAt: @90")).lists("RestoreFailed");
+    scene.put(restore("other", "web", "phase: Succeeded, finishedAt: @30")).lists("RestoreFailed");
+    scene.put(restore("later", "db", "phase: Succeeded, finishedAt: @30")).lists("");
+}
+
+#[test]
 fn the_next_try_of_an_automatic_move_does_not_end_its_problem() {
     let drain = |phase: &str| {
         let mut change = aged(object(Kind::VolumeMove, "shop", &format!("status: {{phase: {phase}}}")), 0);
