@@ -12,8 +12,10 @@ pub struct WantedAlarm {
 }
 
 impl WantedAlarm {
-    pub fn has_cause(&self, mut cause: &str) -> bool {
-        self.cause.split('…').all(|piece| cause.split_once(piece).map(|(_, rest)| cause = rest).is_some())
+    pub fn has_cause(&self, cause: &str) -> bool {
+        self.cause
+            .split(" OR ")
+            .any(|wanted| wanted.split('…').try_fold(cause, |rest, piece| Some(rest.split_once(piece)?.1)).is_some())
     }
 }
 
