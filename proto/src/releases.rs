@@ -1,4 +1,5 @@
-//! The annotations and the verdict of Deployments with guarded releases. `docs/guides/releases.md` describes them for users.
+//! The annotations and the verdict of Deployments with guarded releases. `docs/guides/releases.md` describes them
+//! for users.
 //!
 //! The user writes [`ReleaseSettings`] on a Deployment. Its controller writes a [`ReleaseVerdict`], in one write with
 //! the Deployment's status.

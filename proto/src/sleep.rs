@@ -1,5 +1,5 @@
-//! The annotations and conditions of workloads that sleep while nobody uses them. `docs/guides/sleep.md` describes them for
-//! users.
+//! The annotations and conditions of workloads that sleep while nobody uses them. `docs/guides/sleep.md` describes them
+//! for users.
 //!
 //! The user writes [`Settings`] on a workload. Its controller gives each pod a [`PodSleep`]. The node reports
 //! [`POD_CONDITION`], and the controller turns these reports into the workload's [`State`].
