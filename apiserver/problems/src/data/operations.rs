@@ -41,6 +41,12 @@ pub(super) fn find(look: &mut Look) -> ClaimChanges {
     let moves = moves.iter().filter_map(|object| VolumeMove::read(object)).map(of_move);
     let restores = restores.iter().filter_map(|object| VolumeRestore::read(object)).map(of_restore);
     let operations = Vec::from_iter(moves.chain(restores));
+    without_redone(&operations).for_each(|operation| judge(look, operation));
+    claim_changes(operations)
+}
+
+/// Leaves out each failed operation whose tasks have all succeeded later.
+fn without_redone(operations: &[Operation]) -> impl Iterator<Item = &Operation> {
     let mut successes = BTreeMap::new();
     for operation in operations.iter().filter(|operation| operation.status.phase == Phase::Succeeded) {
         for task in operation.tasks() {
@@ -48,16 +54,16 @@ pub(super) fn find(look: &mut Look) -> ClaimChanges {
             *newest = operation.ended_s().max(*newest);
         }
     }
-    for operation in &operations {
+    operations.iter().filter(move |operation| {
         let is_done_later = |task| successes.get(&task).is_some_and(|ended_s| *ended_s > operation.ended_s());
         let has_failed = operation.status.phase == Phase::Failed && !operation.status.claims.is_empty();
-        if !(has_failed && operation.tasks().all(is_done_later)) {
-            judge(look, operation);
-        }
-    }
+        !(has_failed && operation.tasks().all(is_done_later))
+    })
+}
+
+fn claim_changes(operations: Vec<Operation>) -> ClaimChanges {
     let mut changes = ClaimChanges::new();
-    for operation in operations {
-        let Operation { metadata, status, .. } = operation;
+    for Operation { metadata, status, .. } in operations {
         let end = status.phase.is_finished().then(|| status.finished_at.unwrap_or_default());
         for claim in status.claims {
             let last = changes.entry(format!("{}/{claim}", metadata.namespace)).or_insert(end);
