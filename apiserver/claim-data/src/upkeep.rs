@@ -218,6 +218,8 @@ pub(crate) async fn fail_over(cluster: &Cluster, claim: &Claim) -> Attempt<Durat
         Some(format!("no automatic failover: only {heard} of {} nodes are heard", nodes.len()))
     } else if !is_heard(cluster.cache(), &copy.node) {
         Some(format!("no automatic failover: node {}, which has the copy, is not heard", copy.node))
+    } else if let Some(why) = Group::moving(cluster.cache(), claim).host_path_obstacle(&copy.node) {
+        Some(format!("no automatic failover: {why}"))
     } else {
         check_loss(policy, &copy, state.node.as_ref(), now, cluster.node_grace).err()
     };
@@ -257,9 +259,10 @@ pub(crate) async fn follow_drain(cluster: &Cluster, claim: &Claim) -> Attempt<Du
         return Ok(SLOW_PAUSE);
     }
     let except = claim.node().unwrap_or_default();
-    let ranking =
+    let mut ranking =
         Search { view: cluster.cache(), group: &group, ledger_of: &|_| None, wanted: "", except, preferred: &[] }
             .rank();
+    ranking.keep_with_host_paths(&group);
     if !ranking.nodes.is_empty() && !has_running_move(cluster, &group, false) {
         create_move(cluster, claim, format!("drain-{}", claim.copy_id()), data_kinds::DRAIN).await?;
     }

@@ -6,12 +6,14 @@
 //! | [`volume`] | which claim a PersistentVolume fits |
 //! | [`class`] | which StorageClass makes directories |
 //! | [`removal`] | which pods keep a deleted claim |
+//! | [`anchor`] | which claim binds a compose project to the node of its host paths |
 //! | `driver` | the limits and the free space of a CSI driver |
 //! | `inventory` | all such objects of a cluster |
 //! | `index` | the keys of the objects that belong together |
 //! | `wait` | the reasons that hold on every node |
 //! | `fit` | the reasons against one node, and the choice of free volumes |
 
+pub mod anchor;
 pub mod class;
 mod driver;
 mod fit;

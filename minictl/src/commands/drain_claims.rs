@@ -7,6 +7,7 @@ use minipod_client::{ClientError, Query};
 use minipod_proto::data_kinds::{MoveSpec, Phase};
 use minipod_proto::v1::{Node, ObjectMeta, PersistentVolumeClaim, Pod};
 use minipod_proto::{Kind, Resource, claims, features, node_loss};
+use minipod_volume_binding::anchor::HostPathAnchor;
 
 use crate::connection::Connection;
 use crate::console::{print_escaped, print_note, print_warning};
@@ -23,6 +24,8 @@ struct Group {
     namespace: String,
     node: String,
     claims: BTreeSet<String>,
+    /// Why the claims must stay, if their pods depend on host paths of the node.
+    host_path_obstacle: Option<String>,
 }
 
 impl Group {
@@ -53,10 +56,25 @@ fn groups(pods: &[&Pod], all: &[PersistentVolumeClaim]) -> Vec<Group> {
         let mut claims: BTreeSet<String> = own.map(|claim| claim.name().to_owned()).collect();
         if !claims.is_empty() {
             claims.extend(groups.extract_if(.., |group| group.is_used_by(pod)).flat_map(|group| group.claims));
-            groups.push(Group { namespace: pod.namespace().to_owned(), node: node.to_owned(), claims });
+            let namespace = pod.namespace().to_owned();
+            groups.push(Group { namespace, node: node.to_owned(), claims, host_path_obstacle: None });
         }
     }
+
+    for group in &mut groups {
+        group.host_path_obstacle = host_path_obstacle(group, pods, all);
+    }
     groups
+}
+
+/// The API server refuses such a move too, but one of release 0.1.2 does not, and a dry run does not ask it.
+fn host_path_obstacle(group: &Group, pods: &[&Pod], all: &[PersistentVolumeClaim]) -> Option<String> {
+    let members =
+        all.iter().filter(|claim| claim.namespace() == group.namespace && group.claims.contains(claim.name()));
+    let users: Vec<Pod> = pods.iter().copied().filter(|pod| group.is_used_by(pod)).cloned().collect();
+    let anchor = HostPathAnchor::among(members, &users)?;
+
+    anchor.copied_to().is_none().then(|| anchor.explanation())
 }
 
 struct Running {
@@ -114,7 +132,7 @@ impl<'a> Moves<'a> {
         let groups = groups(&Vec::from_iter(pods.iter().chain(&waiting)), &all);
         self.stranded = groups.iter().filter(|group| !pods.iter().any(|pod| group.is_used_by(pod))).cloned().collect();
         for group in groups.iter().filter(|_| is_dry_run && !self.leaves_claims) {
-            match self.obstacle(&group.node).await? {
+            match self.obstacle(group).await? {
                 Some(why) => warn(group, &why),
                 None => print_escaped(&format!("{} would be moved\n", group.names()))?,
             }
@@ -123,7 +141,13 @@ impl<'a> Moves<'a> {
             let key = claim.key();
             let node = claim.node().unwrap_or_default();
             let has_pod = groups.iter().any(|it| it.namespace == claim.namespace() && it.claims.contains(claim.name()));
-            if !has_pod {
+            if has_pod {
+                continue;
+            }
+
+            if let Some(anchor) = HostPathAnchor::among([claim], &[]).filter(|anchor| anchor.copied_to().is_none()) {
+                print_note!("claim {key:?} stays on {node}: {}", anchor.explanation());
+            } else {
                 let command = format!("minictl volume move {} -n {}", claim.name(), claim.namespace());
                 print_note!("claim {key:?} stays on {node}, because no drained pod uses it; to move it: {command}");
             }
@@ -165,9 +189,13 @@ impl<'a> Moves<'a> {
         }
     }
 
-    /// Why a node cannot send data.
-    async fn obstacle(&self, name: &str) -> Result<Option<String>, ClientError> {
-        let Some(node) = if_found(self.connection.client.get::<Node>("", name).await)? else {
+    /// Why a group cannot leave its node.
+    async fn obstacle(&self, group: &Group) -> Result<Option<String>, ClientError> {
+        if group.host_path_obstacle.is_some() {
+            return Ok(group.host_path_obstacle.clone());
+        }
+
+        let Some(node) = if_found(self.connection.client.get::<Node>("", &group.node).await)? else {
             return Ok(Some("the node is deleted".to_owned()));
         };
         if node_loss::is_marked_silent(&node) || node_loss::is_shut_down(&node) {
@@ -178,7 +206,7 @@ impl<'a> Moves<'a> {
     }
 
     async fn start(&mut self, group: Group) -> Result<(), CliError> {
-        if let Some(why) = self.obstacle(&group.node).await? {
+        if let Some(why) = self.obstacle(&group).await? {
             self.leave(group, &why);
             return Ok(());
         }
@@ -204,13 +232,14 @@ impl<'a> Moves<'a> {
         let status = operations::progress(&object);
         let why_staying = match status.phase {
             Phase::Succeeded => {
+                operations::print_placement_warning(&object);
                 print_escaped(&format!("{} moved to {}\n", group.names(), status.to_node))?;
                 self.running.remove(index);
                 return Ok(());
             }
             Phase::Failed if status.message.starts_with(NO_NODE_FITS) => Some(status.message.clone()),
             Phase::Failed => return Err(operations::failure(&object)),
-            Phase::Waiting => self.obstacle(&group.node).await?,
+            Phase::Waiting => self.obstacle(group).await?,
             Phase::Copying | Phase::Switching | Phase::Starting => None,
         };
         match why_staying {

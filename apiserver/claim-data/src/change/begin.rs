@@ -235,6 +235,9 @@ impl Beginning<'_> {
         if !spec.node.is_empty() && spec.node != copy.node {
             return Err(Setback::Fail(format!("spec.node: the standby copy is on node {}", copy.node)));
         }
+        if let Some(why) = Group::moving(cluster.cache(), &self.first).host_path_obstacle(&copy.node) {
+            return Err(Setback::Fail(why));
+        }
         let ended = self.fence()?;
         if ended.is_none()
             && Agent::inspect(&cluster.tunnels, &from, &self.copies(), 0).await?.claims.iter().all(|it| it.exists)

@@ -43,9 +43,17 @@ impl Beginning<'_> {
         let standby = data.standby.iter().map(|copy| copy.node.as_str());
         let preferred: Vec<&str> = preferred.iter().copied().chain(partial).chain(standby).collect();
         let ledger_of = |node: &str| Some(cluster.cache().ledgers(std::iter::once(node)).pop()??.0);
-        let ranking =
+        let mut ranking =
             Search { view: cluster.cache(), group, ledger_of: &ledger_of, wanted, except, preferred: &preferred }
                 .rank();
+
+        // A restore must remain possible after the loss of the node that had the host paths.
+        let is_move = !except.is_empty();
+        let home = group.anchor().and_then(|anchor| cluster.node_state(anchor.node).node);
+        if is_move || home.is_some_and(|node| node.is_ready()) {
+            ranking.keep_with_host_paths(group);
+        }
+
         // The node of an earlier attempt may only be rebooting.
         let is_away = cluster.node_state(&status.get().to_node).node.is_some_and(|node| !node.is_ready());
         match ranking.nodes.is_empty() {

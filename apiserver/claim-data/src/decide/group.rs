@@ -8,6 +8,7 @@ use minipod_proto::{
     Kind, Resource, claims,
     v1::{PersistentVolumeClaim as Claim, Pod},
 };
+use minipod_volume_binding::anchor::HostPathAnchor;
 
 /// Claims of one node, and the pods that use them.
 #[derive(Debug, Clone, Default)]
@@ -73,6 +74,16 @@ impl Group {
     /// The pods that have a node.
     pub fn bound_pods(&self) -> impl Iterator<Item = &Pod> {
         self.real_pods().filter(|pod| pod.node_name().is_some())
+    }
+
+    /// The claim that binds the group to the host paths of its node.
+    pub fn anchor(&self) -> Option<HostPathAnchor<'_>> {
+        HostPathAnchor::among(&self.claims, &self.pods)
+    }
+
+    /// Why the group must not go to this node: its pods would lose their host paths.
+    pub fn host_path_obstacle(&self, node: &str) -> Option<String> {
+        self.anchor().filter(|anchor| !anchor.allows(node)).map(|anchor| anchor.explanation())
     }
 
     /// The names of the claims, in order.

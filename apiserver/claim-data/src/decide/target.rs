@@ -8,6 +8,7 @@ use minipod_apiserver_storage::ledger::{self, Ledger, Refusal};
 use minipod_decisions::{users, volumes};
 use minipod_proto::{
     Kind, Resource,
+    claim_data::Role,
     claim_work::{CopyName, Inspection, disk_file_bytes},
     claims, features, images,
     rules::{Rules, Term},
@@ -17,6 +18,7 @@ use minipod_proto::{
 use minipod_volume_binding::{Host, Inventory};
 
 use super::{
+    backup_nodes::backup_nodes,
     group::{Group, is_template},
     images::wanted_by,
 };
@@ -51,6 +53,16 @@ pub struct Ranking {
 }
 
 impl Ranking {
+    /// Drops the nodes that lack the host paths of the group's pods.
+    pub fn keep_with_host_paths(&mut self, group: &Group) {
+        let Some(anchor) = group.anchor() else { return };
+
+        if self.nodes.iter().any(|node| !anchor.allows(node)) {
+            self.nodes.retain(|node| anchor.allows(node));
+            self.refusals.insert(0, anchor.explanation());
+        }
+    }
+
     /// The message if no node is left.
     pub fn why_none(&self) -> String {
         match &self.refusals[..] {
@@ -63,6 +75,7 @@ impl Ranking {
 
 impl Search<'_> {
     /// After the preferred nodes come those that lack the fewest images, and among them those with the fewest claims.
+    /// A node with the claims' backups comes last, even a preferred one, unless the group is tied to it.
     pub fn rank(&self) -> Ranking {
         let mut counts = BTreeMap::<String, usize>::new();
         for claim in self.view.list(Kind::PersistentVolumeClaim, "").iter().filter_map(|it| it.as_claim()) {
@@ -88,8 +101,21 @@ impl Search<'_> {
             ranking.refusals.push(format!("node {:?} does not exist", self.wanted));
         }
         let preference = |name: &str| self.preferred.iter().position(|it| *it == name).unwrap_or(usize::MAX);
-        ranking.nodes.sort_by_key(|name| (preference(name), lacking.get(name).copied(), counts.get(name).copied()));
+        let mut avoided = backup_nodes(self.view, &self.group.claims);
+        avoided.retain(|node, _| !self.is_tied_to(node));
+        ranking.nodes.sort_by_key(|name| {
+            (avoided.contains_key(name), preference(name), lacking.get(name).copied(), counts.get(name).copied())
+        });
         ranking
+    }
+
+    /// Whether a preferred node has something that the others lack: the data, a standby copy, or the pods' host paths.
+    fn is_tied_to(&self, node: &str) -> bool {
+        let mut volumes = self.group.pods.iter().flat_map(|pod| &pod.spec().volumes);
+        let uses_host_paths = volumes.any(|volume| volume.host_path.is_some());
+        let has_data = self.group.claims.iter().any(|claim| has_data_on(claim, node));
+
+        self.preferred.contains(&node) && (has_data || uses_host_paths)
     }
 
     fn check(&self, node: &Node, others: &Others) -> Result<(), String> {
@@ -151,6 +177,15 @@ impl Search<'_> {
         }
         Ok(())
     }
+}
+
+/// Whether a node has a claim's data or its standby copy, which may still be incomplete.
+fn has_data_on(claim: &Claim, node: &str) -> bool {
+    let data = claim.data();
+    let has_standby = data.standby.as_ref().is_some_and(|copy| copy.node == node)
+        || data.spares.iter().any(|spare| spare.role == Role::Standby && spare.node == node);
+
+    !claim.is_lost() && (claim.node() == Some(node) || has_standby)
 }
 
 /// The rest of the cluster.
