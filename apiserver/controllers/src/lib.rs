@@ -35,6 +35,8 @@ pub mod collector;
 mod cost_tests;
 mod cron_job;
 mod daemon_set;
+#[cfg(test)]
+mod deletion_tests;
 mod deployment;
 mod endpoints;
 #[cfg(test)]

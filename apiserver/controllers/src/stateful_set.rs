@@ -61,7 +61,7 @@ pub(crate) fn plan(owner: &ReconciledObject<StatefulSet>, context: &PlanContext,
     }
     revisions.trim(owner.spec().revision_history_limit(), &owned, set.current, plan);
     // A claim must have the right owner before its pod is deleted.
-    if set.own_claims(plan) {
+    if set.release_retained_claims(plan) && set.own_claims(plan) {
         pods::delete_ended(&owned, context, plan);
         set.order.mark_all(&owned, plan);
         set.restore_claims(plan);
@@ -167,6 +167,28 @@ impl<'a> Set<'a> {
 
     fn retention(&self) -> &StatefulSetPersistentVolumeClaimRetentionPolicy {
         &self.owner.spec().persistent_volume_claim_retention_policy
+    }
+
+    /// With `whenDeleted: Retain`, plans to give up the claims that an earlier policy gave to the StatefulSet. This
+    /// includes claims without a pod, as after a scale-down. Returns true if no claim needs a change.
+    fn release_retained_claims(&self, plan: &mut ControllerPlan) -> bool {
+        let has_templates = !self.owner.spec().volume_claim_templates.is_empty();
+        if !has_templates || self.retention().when_deleted == ClaimRetention::Delete {
+            return true;
+        }
+
+        let mut owned = self.owner.children(self.context.view, Kind::PersistentVolumeClaim);
+        owned.retain(|claim| self.is_from_template(&claim.meta().name));
+
+        for claim in &owned {
+            plan.change(claim, MetadataChange::RemoveOwner(self.owner.meta().uid.clone()));
+        }
+        owned.is_empty()
+    }
+
+    fn is_from_template(&self, claim_name: &str) -> bool {
+        let number = claim_name.rsplit_once('-').and_then(|(_, digits)| digits.parse().ok());
+        number.is_some_and(|number| self.claims(number).any(|(name, _)| name == claim_name))
     }
 
     /// Plans to give each claim the owner whose deletion should also delete the claim: its pod, the StatefulSet, or
