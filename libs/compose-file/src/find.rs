@@ -56,6 +56,12 @@ pub(crate) fn find_project(loading: &Loading, options: &ComposeOptions) -> Proje
     ProjectFiles { files, directory, variables }
 }
 
+/// Whether a variable that acts as a switch is on.
+pub(crate) fn is_enabled(loading: &Loading, variables: &ProjectVariables, name: &str) -> bool {
+    let value = loading.variable(variables, name).unwrap_or_default();
+    matches!(value.trim().to_ascii_lowercase().as_str(), "1" | "t" | "true" | "y")
+}
+
 fn file_path(directory: &Path, file: &Path) -> PathBuf {
     if file == Path::new("-") { file.to_owned() } else { absolute(directory, file) }
 }

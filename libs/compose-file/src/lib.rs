@@ -54,6 +54,31 @@ pub fn load_project(options: &ComposeOptions, inputs: &dyn ComposeInputs) -> Res
     loading.finish(project).map(|(project, warnings)| ComposeProject { warnings, ..project })
 }
 
+/// Reads as much of a project as its problems allow, and returns them with it. The project has at least its name, its
+/// directory and the paths of its files. A named project without any file has no problems.
+///
+/// # Errors
+/// As [`project_name`].
+pub fn load_partial_project(
+    options: &ComposeOptions,
+    inputs: &dyn ComposeInputs,
+) -> Result<(ComposeProject, Option<ComposeProblems>), ComposeProblems> {
+    let loading = Loading::new(inputs, &options.working_directory);
+    let project = load(&loading, options);
+    let Err(problems) = loading.finish(project.as_ref()) else { return Ok((project.unwrap_or_default(), None)) };
+
+    // A problem may have spoiled the name, so it is read again. That is not possible from standard input.
+    let found = find::find_project(&Loading::new(inputs, &options.working_directory), options);
+    if options.project_name.is_none() && found.files.iter().any(|file| file.as_os_str() == "-") {
+        return Err(problems);
+    }
+    let name = project_name(options, inputs)?;
+
+    let problems = (!found.files.is_empty()).then_some(problems);
+    let project = project.unwrap_or_default();
+    Ok((ComposeProject { name, directory: found.directory, files: found.files, ..project }, problems))
+}
+
 /// Finds only the project's name, so that `down` works although a service has a problem or a variable is missing.
 ///
 /// # Errors
@@ -77,9 +102,19 @@ fn load(loading: &Loading, options: &ComposeOptions) -> Option<ComposeProject> {
     let name =
         find::given_name(loading, options, &found.variables).or_else(|| name_of_files(loading, &texts, &found))?;
     found.variables.project_name = Some(name.clone());
+    let ignores_orphans = find::is_enabled(loading, &found.variables, "COMPOSE_IGNORE_ORPHANS");
+    let removes_orphans = find::is_enabled(loading, &found.variables, "COMPOSE_REMOVE_ORPHANS");
+
     let tree = TreeAssembler::new(loading).assemble(&texts, &found.directory, found.variables)?;
     let project = read::read_project(loading, &tree, options)?;
-    Some(ComposeProject { name, directory: found.directory, files: found.files, ..project })
+    Some(ComposeProject {
+        name,
+        directory: found.directory,
+        files: found.files,
+        ignores_orphans,
+        removes_orphans,
+        ..project
+    })
 }
 
 fn read_texts(loading: &Loading, found: &ProjectFiles) -> Option<Vec<ComposeText>> {

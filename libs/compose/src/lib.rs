@@ -8,12 +8,14 @@
 //! | `pod`, `workload` | one pod, and its Deployment or Job |
 //! | `process`, `health`, `security`, `resources` | the keys of a container |
 //! | `mounts`, `claims`, `files` | volumes, and their claims, ConfigMaps and Secrets |
+//! | `declared`, `overlaps` | what each claim stands for, and warnings about nested bind mounts |
 //! | `service_names`, `networks`, `entrances` | Services, NetworkPolicies and Ingresses |
 //! | `extension`, `other_keys` | `x-minipod`, and the keys that are refused or have no effect |
 //! | `draft`, `findings`, `object_set` | the results so far |
 #![forbid(unsafe_code)]
 
 mod claims;
+mod declared;
 mod draft;
 mod entrances;
 mod extension;
@@ -27,6 +29,7 @@ mod names;
 mod networks;
 mod object_set;
 mod other_keys;
+mod overlaps;
 mod plan;
 mod pod;
 mod process;
@@ -38,7 +41,9 @@ mod tests;
 mod translation;
 mod workload;
 
+pub use declared::{DeclaredClaim, declared_claims, is_bind_mount_name};
 pub use local::{LocalEntry, LocalFiles, PinnedImages};
+pub use mounts::NODE_CLAIM;
 pub use names::object_name;
 pub use plan::*;
 pub use translation::translate;

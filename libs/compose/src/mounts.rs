@@ -26,7 +26,8 @@ use crate::{
 };
 
 /// The claim without data that keeps the services with paths of a node on one node.
-const NODE_CLAIM: &str = "node-paths";
+/// `minipod_volume_binding::anchor` recognizes it by this name, and keeps it from moving.
+pub const NODE_CLAIM: &str = "node-paths";
 /// Paths that every node has, and that hold no data of a service.
 const SYSTEM_PATHS: [&str; 9] = [
     "/dev",
@@ -223,7 +224,7 @@ impl MountTranslator<'_, '_> {
         }
         self.pod.is_exclusive |= !mount.value.read_only;
         if !self.pod.spec.node_selector.contains_key(NODE_LABEL) {
-            let message = "this is a path of the service's node, which no backup has and no move takes along. \
+            let message = "this is a path of the service's node, which no backup has. The service stays on that node. \
                            With several nodes, choose one by `x-minipod: {node: NAME}`";
             self.note(mount, message);
             claims::add(
@@ -283,9 +284,6 @@ impl MountTranslator<'_, '_> {
     }
 
     fn directory(&mut self, mount: &Written<ServiceMount>, path: &Path, has_content: bool) {
-        if path.ancestors().skip(1).any(|above| self.shared.writable.contains(above)) {
-            self.note(mount, "a directory above this one is mounted too, and the two volumes do not share their files");
-        }
         let claim = directory_claim(&self.draft.project.directory, path);
         // The path tells two directories with the same claim apart. It may have the value of a variable.
         let key = format!("a directory ({})", short_hash(&path.to_string_lossy(), 6));

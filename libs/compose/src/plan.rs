@@ -14,9 +14,8 @@ pub const SERVICE_LABEL: &str = "compose.minipod.dev/service";
 /// with another value must be deleted before the new one is created.
 pub const FINGERPRINT_ANNOTATION: &str = "compose.minipod.dev/fingerprint";
 
-/// The kinds that a translation makes, except namespaces and claims. An object of these kinds that has
-/// [`PROJECT_LABEL`] and is not in the plan was lost by the file. Claims have the label too, and are left out here
-/// because they have data. Entrances come first, and the policies that protect the pods come last.
+/// The kinds that a translation makes, except namespaces and claims, in the order of their removal. The policies that
+/// protect the pods come last.
 pub const REMOVABLE_KINDS: [Kind; 8] = [
     Kind::Ingress,
     Kind::BackupPlan,
@@ -44,6 +43,8 @@ pub struct ComposePlan {
     pub external_objects: Vec<ExternalObject>,
     /// Keys without effect, and differences from Docker, in the order of their lines.
     pub notes: Vec<ComposeProblem>,
+    /// Differences from Docker that put data at risk.
+    pub warnings: Vec<ComposeProblem>,
 }
 
 /// An object to apply.

@@ -20,7 +20,7 @@ use crate::{
     names::{object_name, short_hash},
     networks,
     object_set::{ComposeObjectSet, DraftObject},
-    other_keys,
+    other_keys, overlaps,
     plan::{AwaitedService, ComposePlan, PlannedService},
     pod::{self, PodSurroundings},
     process, service_names, workload,
@@ -86,7 +86,10 @@ pub fn translate(
     let (objects, external_objects) =
         if findings.has_refusals() { Default::default() } else { objects.finish(&namespace, &mut findings) };
     let inactive_services = project.inactive_services.iter().map(|name| object_name(name)).collect();
-    Ok(ComposePlan { namespace, objects, services, inactive_services, external_objects, notes: findings.into_notes()? })
+
+    let notes = findings.into_notes()?;
+    let warnings = overlaps::warnings(project, files);
+    Ok(ComposePlan { namespace, objects, services, inactive_services, external_objects, notes, warnings })
 }
 
 fn add_of_project(draft: &mut ProjectDraft, kind: Kind, name: String, (place, key): (FilePlace, &str), fields: Value) {

@@ -60,6 +60,10 @@ pub struct ComposeProject {
     pub services: BTreeMap<String, ComposeService>,
     /// The names of the other services. The files have not lost them, so `up` must not remove them.
     pub inactive_services: Vec<String>,
+    /// `COMPOSE_IGNORE_ORPHANS`, from the environment or `.env`.
+    pub ignores_orphans: bool,
+    /// `COMPOSE_REMOVE_ORPHANS`, from the environment or `.env`.
+    pub removes_orphans: bool,
     /// Named volumes.
     pub volumes: BTreeMap<String, ComposeVolume>,
     /// Networks, with `default` if a service uses it.

@@ -145,6 +145,9 @@ fn printed(result: &Result<ComposePlan, ComposeProblems>, shown: &[&str]) -> Str
         );
     }
     plan.notes.iter().for_each(|note| _ = writeln!(out, "note: {note}"));
+    for warning in &plan.warnings {
+        _ = writeln!(out, "warning: {warning}");
+    }
     out
 }
 
@@ -160,5 +163,27 @@ fn a_misplaced_variable_gets_a_note_without_its_value() {
         let notes = printed(&plan_of(&format!("services:\n  a: {{image: a, {keys}}}\n--- .env\nS=hunter2")), &[]);
         assert!(notes.contains(expected) && !notes.contains("hunter2"), "{keys}: {notes}");
         assert_eq!(notes.is_empty(), expected.is_empty(), "{keys}: {notes}");
+    }
+}
+
+#[test]
+fn overlapping_mounts_get_a_warning_if_they_miss_each_others_writes() {
+    for (db, backup, expected) in [
+        ("./data/db:/db", "./data:/source:ro", 1),
+        ("./data/db:/db:ro", "./data:/source", 1),
+        ("./data/db:/db", "/home/anna/shop/data:/source:ro", 1),
+        ("./data:/db", "/home/anna/shop/data:/source:ro", 1),
+        ("./data:/db", "./data:/source:ro", 0),
+        ("./data-db:/db", "./data:/source:ro", 0),
+        ("./data/db:/db:ro", "./data:/source:ro", 0),
+        ("./data/db/file:/file", "./data:/source:ro", 0),
+        ("/srv/data/db:/db", "/srv/data:/source:ro", 0),
+        ("/db", "./data:/source, ./data/db:/source/db", 0),
+    ] {
+        let services = format!("db: {{image: a, volumes: [{db}]}}, backup: {{image: a, volumes: [{backup}]}}");
+        let plan = plan_of(&format!("services: {{{services}}}\n--- data/db/file\nrow")).expect("a plan");
+
+        let keys: Vec<&str> = plan.warnings.iter().map(|warning| warning.key.as_str()).collect();
+        assert_eq!(keys, vec!["services.backup.volumes"; expected], "{db} and {backup}");
     }
 }

@@ -3,11 +3,13 @@
 use std::collections::BTreeSet;
 
 use minipod_api_types::Service;
-use minipod_compose::{ComposePlan, FINGERPRINT_ANNOTATION, PlannedService, PlannedUpload, object_name};
+use minipod_compose::{ComposePlan, DeclaredClaim, FINGERPRINT_ANNOTATION, PlannedService, PlannedUpload, object_name};
 use minipod_compose_file::DependencyCondition;
 use minipod_proto::v1::Object;
 use minipod_proto::{Kind, claims, templates};
 
+use super::closing::PortClosing;
+use super::scope::ProjectScope;
 use super::stored::service_of;
 use crate::fields;
 
@@ -39,6 +41,11 @@ impl ServiceChoice {
     /// Whether a thing is needed that these services use. No service stands for the whole project.
     pub fn needs(&self, users: &[String]) -> bool {
         users.is_empty() || users.iter().any(|user| self.names.contains(user))
+    }
+
+    /// Whether the command concerns the service with this label value, which the files may have lost.
+    fn includes(&self, service: &str) -> bool {
+        self.is_whole_project || self.names.iter().any(|name| object_name(name) == service)
     }
 
     pub fn services<'a>(&self, plan: &'a ComposePlan) -> impl Iterator<Item = &'a PlannedService> {
@@ -83,6 +90,8 @@ pub struct AwaitedGroup {
 /// All that one `up` does, in the order of the fields.
 #[derive(Default)]
 pub struct ProjectChanges<'a> {
+    /// The ports and routes that the files no longer have.
+    pub closings: Vec<PortClosing<'a>>,
     /// Stored workloads that must be gone before a planned one starts.
     pub in_the_way: Vec<&'a Object>,
     /// The objects of the whole project, without the namespace.
@@ -94,11 +103,13 @@ pub struct ProjectChanges<'a> {
     pub lost: Vec<&'a Object>,
     /// Claims that the file has lost. They stay.
     pub unused_claims: Vec<&'a Object>,
+    /// A backup schedule that the files lack, and that may come from other files. It stays.
+    pub kept_schedule: Option<&'a Object>,
 }
 
 impl<'a> ProjectChanges<'a> {
-    /// `stored` are the project's own objects. With `is_forced`, complete Jobs run again.
-    pub fn decide(plan: &'a ComposePlan, choice: &ServiceChoice, stored: &'a [Object], is_forced: bool) -> Self {
+    /// With `is_forced`, complete Jobs run again.
+    pub fn decide(plan: &'a ComposePlan, choice: &ServiceChoice, scope: &ProjectScope<'a>, is_forced: bool) -> Self {
         let mut changes = ProjectChanges { groups: groups(plan, choice), ..ProjectChanges::default() };
         for planned in plan.objects.iter().filter(|planned| choice.needs(&planned.services)) {
             match planned.object.kind_of() {
@@ -108,30 +119,62 @@ impl<'a> ProjectChanges<'a> {
                 _ => {}
             }
         }
-        let is_inactive = |object: &Object| {
-            service_of(object.meta()).is_some_and(|service| plan.inactive_services.iter().any(|name| name == service))
-        };
-        // The plan lacks the shared objects of inactive services, such as their `networks`.
-        let knows_all = choice.is_whole_project && !stored.iter().any(is_inactive);
-        let is_chosen =
-            |owner: &str| choice.is_whole_project || choice.names.iter().any(|name| object_name(name) == owner);
-        for object in stored.iter().filter(|object| !is_inactive(object)) {
-            if let Some(planned) = find_same(plan.objects.iter().map(|planned| &planned.object), object) {
-                let is_started = changes.groups.iter().any(|group| std::ptr::eq(group.workload, planned));
-                if is_started && planned.kind_of() == Some(Kind::Job) && (is_forced || must_run_again(object, planned))
-                {
-                    changes.in_the_way.push(object);
-                }
-            } else if object.kind_of() == Some(Kind::PersistentVolumeClaim) {
-                changes.unused_claims.extend(knows_all.then_some(object));
+
+        let (untouched, managed): (Vec<&Object>, Vec<&Object>) =
+            scope.stored.iter().partition(|object| is_inactive(plan, object) || scope.is_kept_orphan(object));
+
+        for object in managed {
+            if let Some(planned) = find_same(choice.objects(plan), object) {
+                changes.update(object, planned, is_forced);
+            } else if find_same(plan.objects.iter().map(|planned| &planned.object), object).is_some() {
+                // The object belongs to a service that the command line leaves out.
             } else if is_workload(object) && changes.groups.iter().any(|group| succeeds(group, object)) {
                 changes.in_the_way.push(object);
-            } else if service_of(object.meta()).map_or(knows_all, is_chosen) {
-                changes.lost.push(object);
+            } else if let Some(service) = service_of(object.meta()) {
+                if choice.includes(service) || scope.is_orphan(object) {
+                    changes.remove(object);
+                }
+            } else if choice.is_whole_project {
+                changes.drop_shared(object, scope, &untouched);
             }
         }
         changes
     }
+
+    fn update(&mut self, stored: &'a Object, planned: &Object, is_forced: bool) {
+        self.closings.extend(PortClosing::of_changed(stored, planned));
+
+        if planned.kind_of() == Some(Kind::Job) && (is_forced || must_run_again(stored, planned)) {
+            self.in_the_way.push(stored);
+        }
+    }
+
+    fn remove(&mut self, stored: &'a Object) {
+        let closing = PortClosing::of_lost(stored);
+        if closing.as_ref().is_none_or(|closing| closing.patch.is_some()) {
+            self.lost.push(stored);
+        }
+
+        self.closings.extend(closing);
+    }
+
+    /// Handles an unplanned object of no single service. Orphans and inactive services, `untouched`, may still need it.
+    fn drop_shared(&mut self, stored: &'a Object, scope: &ProjectScope, untouched: &[&Object]) {
+        if stored.kind_of() == Some(Kind::PersistentVolumeClaim) {
+            let is_external = scope.claims.get(&stored.meta().name) == Some(&DeclaredClaim::External);
+            if untouched.is_empty() && !is_external {
+                self.unused_claims.push(stored);
+            }
+        } else if scope.may_remove_shared(stored, untouched) {
+            self.remove(stored);
+        } else if stored.kind_of() == Some(Kind::BackupPlan) {
+            self.kept_schedule = Some(stored);
+        }
+    }
+}
+
+fn is_inactive(plan: &ComposePlan, object: &Object) -> bool {
+    service_of(object.meta()).is_some_and(|service| plan.inactive_services.iter().any(|name| name == service))
 }
 
 fn groups<'a>(plan: &'a ComposePlan, choice: &ServiceChoice) -> Vec<ServiceGroup<'a>> {

@@ -3,16 +3,20 @@
 use std::time::Duration;
 
 use clap::Args;
+use futures_util::future::try_join_all;
+use minipod_client::{ClientError, Query};
 use minipod_compose::object_name;
 use minipod_compose_file::ComposeOptions;
-use minipod_proto::Kind;
 use minipod_proto::v1::Object;
+use minipod_proto::{Kind, templates};
 use tokio::time::timeout_at;
 
+use super::removal::{self, ServiceRemoval};
+use super::scope::{OrphanPolicy, ProjectScope};
 use super::{project, stored};
 use crate::args::duration_or_unlimited;
 use crate::connection::Connection;
-use crate::console::{ProgressLine, print_note};
+use crate::console::{ProgressLine, print_note, print_warning};
 use crate::error::CliError;
 use crate::{objects, waiting};
 
@@ -21,61 +25,132 @@ pub struct ComposeDownArgs {
     /// Only these services [default: all, also those of inactive profiles].
     #[arg(value_name = "SERVICE")]
     services: Vec<String>,
-    /// Also delete the project's volumes with their data, and its schedule of backups. The backups stay.
+    /// Also delete the named and anonymous volumes that the files declare, with their data. Mounted directories,
+    /// external volumes and backups stay. The backup schedule stays as long as any data does.
     #[arg(short, long, conflicts_with = "services")]
     volumes: bool,
     /// How long to wait for the end of the pods; 0: without limit.
     #[arg(long, value_name = "DURATION", default_value = "5m", value_parser = duration_or_unlimited)]
     wait_timeout: Duration,
-    /// Has no effect, because that is always done.
-    #[arg(long, hide = true)]
+    /// Also remove the project's services that came from other files [default: COMPOSE_REMOVE_ORPHANS].
+    #[arg(long)]
     remove_orphans: bool,
 }
 
-/// The moment at which `down` removes an object.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum RemovalTurn {
-    AtOnce,
-    /// A pod that ends still needs its policies and its files.
-    AfterPods,
-    WithVolumes,
-}
-
-fn turn_of(object: &Object) -> RemovalTurn {
-    match object.kind_of() {
-        Some(Kind::Ingress | Kind::Deployment | Kind::Job) => RemovalTurn::AtOnce,
-        Some(Kind::PersistentVolumeClaim | Kind::BackupPlan) => RemovalTurn::WithVolumes,
-        _ => RemovalTurn::AfterPods,
-    }
-}
-
 pub async fn run(connection: &Connection, project: &ComposeOptions, options: &ComposeDownArgs) -> Result<(), CliError> {
-    let (namespace, timeout) = (project::namespace(project)?, options.wait_timeout);
-    let named: Vec<String> = options.services.iter().map(|name| object_name(name)).collect();
-    let is_chosen = |object: &Object| {
-        named.is_empty() || named.iter().any(|name| stored::service_of(object.meta()) == Some(name.as_str()))
-    };
-    let mut found = stored::list(connection, &namespace, |kind| kind != Kind::BackupPlan || options.volumes).await?;
-    found.retain(is_chosen);
-    if found.is_empty() {
-        print_note!("the project {namespace} has nothing to remove");
-        let others = stored::of_other_projects(connection, &namespace).await?;
-        if !others.is_empty() {
-            let command = stored::hand_over_command(&others, &namespace);
-            print_note!("its namespace has objects of another project, as after a restore. Hand them over: {command}");
+    let (project, problems) = project::read_partially(project)?;
+    if options.volumes
+        && let Some(problems) = &problems
+    {
+        let hint = "nothing was changed. The files decide which volumes to delete: correct them, or omit --volumes";
+        return Err(CliError::failed(problems.to_string(), hint));
+    }
+
+    let namespace = object_name(&project.name);
+    let found = stored::list(connection, &namespace, |kind| kind != Kind::BackupPlan || options.volumes).await?;
+    let policy = OrphanPolicy::new(&project, options.remove_orphans);
+    let scope = ProjectScope::new(&project, &found, policy, project::may_exist)?;
+
+    if let Some(problems) = problems
+        && project.services.is_empty()
+        && found.iter().any(|object| scope.is_kept_orphan(object))
+    {
+        let hint =
+            "nothing was changed. Correct the files, or add --remove-orphans to remove the services of all files";
+        return Err(CliError::failed(problems.to_string(), hint));
+    }
+    if let Some(warning) = scope.orphan_warning() {
+        print_warning!("{warning}");
+    }
+
+    let removal = ServiceRemoval::decide(&scope, &options.services);
+    if removal.at_once.is_empty() && removal.after_pods.is_empty() {
+        report_no_services(connection, &namespace).await?;
+    }
+
+    let timeout = options.wait_timeout;
+    stored::remove(connection, &removal.at_once, timeout).await?;
+    until_pods_are_gone(connection, &namespace, |pod| removal::is_chosen(&scope, &options.services, pod), timeout)
+        .await?;
+    stored::remove(connection, &removal.after_pods, timeout).await?;
+
+    if options.volumes {
+        delete_volumes(connection, &namespace, &scope, timeout).await?;
+        delete_needless_schedules(connection, &found, &removal, timeout).await?;
+    } else if options.services.is_empty() {
+        report_kept_data(&scope);
+    }
+    Ok(())
+}
+
+async fn report_no_services(connection: &Connection, namespace: &str) -> Result<(), CliError> {
+    print_note!("the project {namespace} has no service to remove");
+
+    let others = stored::of_other_projects(connection, namespace).await?;
+    if !others.is_empty() {
+        let command = stored::hand_over_command(&others, namespace);
+        print_note!("its namespace has objects of another project, as after a restore. Hand them over: {command}");
+    }
+    Ok(())
+}
+
+fn report_kept_data(scope: &ProjectScope) {
+    let mut volumes = Vec::new();
+    for claim in scope.stored_claims() {
+        match removal::reason_to_keep(scope, claim, &[]) {
+            Some(reason) => stored::report_kept(claim, reason),
+            None => volumes.push(objects::name(claim)),
         }
     }
-    let at = |turn| found.iter().filter(|object| turn_of(object) == turn).collect::<Vec<_>>();
-    stored::remove(connection, &at(RemovalTurn::AtOnce), timeout).await?;
-    until_pods_are_gone(connection, &namespace, is_chosen, timeout).await?;
-    stored::remove(connection, &at(RemovalTurn::AfterPods), timeout).await?;
-    let data = at(RemovalTurn::WithVolumes);
-    if options.volumes {
-        return stored::remove(connection, &data, timeout).await;
+
+    if !volumes.is_empty() {
+        print_note!("these stay until `minictl compose down --volumes`: {}", volumes.join(", "));
     }
-    if !data.is_empty() {
-        let names: Vec<String> = data.into_iter().map(objects::name).collect();
-        print_note!("these stay until `minictl compose down --volumes`: {}", names.join(", "));
+}
+
+async fn delete_volumes(
+    connection: &Connection,
+    namespace: &str,
+    scope: &ProjectScope<'_>,
+    timeout: Duration,
+) -> Result<(), CliError> {
+    let kinds = templates::KINDS.into_iter().chain([Kind::Pod]);
+    let remaining = try_join_all(kinds.map(|kind| list_users(connection, kind, namespace))).await?.concat();
+
+    let mut deleted = Vec::new();
+    for claim in scope.stored_claims() {
+        match removal::reason_to_keep(scope, claim, &remaining) {
+            Some(reason) => stored::report_kept(claim, reason),
+            None => deleted.push(claim),
+        }
+    }
+    stored::remove(connection, &deleted, timeout).await
+}
+
+/// Lists possible users of claims. A narrow role need not cover the kinds of workloads that compose never creates.
+async fn list_users(connection: &Connection, kind: Kind, namespace: &str) -> Result<Vec<Object>, ClientError> {
+    match connection.client.list_objects(kind, &Query::namespace(namespace)).await {
+        Err(ClientError::Denied { .. }) if kind != Kind::Pod => Ok(Vec::new()),
+        listed => Ok(listed?.items),
+    }
+}
+
+/// A schedule backs up its whole namespace, so claims without the project's label count too.
+async fn delete_needless_schedules(
+    connection: &Connection,
+    found: &[Object],
+    removal: &ServiceRemoval<'_>,
+    timeout: Duration,
+) -> Result<(), CliError> {
+    for schedule in found.iter().filter(|object| object.kind_of() == Some(Kind::BackupPlan)) {
+        let query = Query::namespace(&schedule.meta().namespace);
+        let claims = connection.client.list_objects(Kind::PersistentVolumeClaim, &query).await?.items;
+
+        if claims.is_empty() && removal.staying.is_empty() {
+            stored::remove(connection, &[schedule], timeout).await?;
+        } else {
+            stored::report_kept(schedule, "it backs up what remains in the namespace");
+        }
     }
     Ok(())
 }

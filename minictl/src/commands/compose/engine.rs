@@ -1,5 +1,6 @@
 //! Calls docker or podman: finds, builds and saves the images of this machine.
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::io::Write;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
@@ -24,6 +25,13 @@ struct InspectedImage {
     repo_digests: Option<Vec<String>>,
     architecture: Option<String>,
     identity: Option<InspectedIdentity>,
+    config: Option<InspectedConfig>,
+}
+
+#[derive(Deserialize)]
+#[serde(rename_all = "PascalCase")]
+struct InspectedConfig {
+    volumes: Option<BTreeMap<String, serde_json::Value>>,
 }
 
 /// The origin of an image in Docker's containerd store. Only newer versions of Docker print it.
@@ -40,6 +48,11 @@ struct InspectedPull {
 }
 
 impl InspectedImage {
+    fn volumes(&self) -> Vec<String> {
+        let volumes = self.config.as_ref().and_then(|config| config.volumes.as_ref());
+        volumes.into_iter().flat_map(BTreeMap::keys).cloned().collect()
+    }
+
     fn is_in_registry_as(&self, name: &str) -> bool {
         let is_own = |source: &String| repository(source) == repository(name) && !source.starts_with(PODMAN_PREFIX);
         match &self.identity {
@@ -67,6 +80,8 @@ pub struct EngineImage {
     pub is_in_registry: bool,
     /// Such as `amd64`.
     pub architecture: Option<String>,
+    /// The paths of its `VOLUME` instructions.
+    pub volumes: Vec<String>,
 }
 
 /// The program docker or podman.
@@ -88,6 +103,14 @@ impl ImageEngine {
         // The command fails if one image is missing, and still prints the others.
         let output = Command::new(&self.0).args(["image", "inspect", "--"]).args(names).stdin(Stdio::null()).output();
         find_inspected(&output.map(|output| output.stdout).unwrap_or_default(), names)
+    }
+
+    /// The names of the engine's volumes. An engine that does not answer has none.
+    pub fn volumes(&self) -> BTreeSet<String> {
+        let output = Command::new(&self.0).args(["volume", "ls", "--quiet"]).stdin(Stdio::null()).output();
+        let names = output.map(|output| output.stdout).unwrap_or_default();
+
+        String::from_utf8_lossy(&names).lines().map(str::to_owned).collect()
     }
 
     /// Builds an image. The engine's output goes to standard error.
@@ -136,6 +159,7 @@ pub fn find_inspected(output: &[u8], names: &[&str]) -> Vec<Option<EngineImage>>
             digest: format!("sha256:{}", image.id.trim_start_matches("sha256:")),
             is_in_registry: image.is_in_registry_as(&name),
             architecture: image.architecture.clone(),
+            volumes: image.volumes(),
             name,
         })
     };

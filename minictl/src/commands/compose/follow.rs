@@ -15,6 +15,7 @@ use tokio::sync::watch;
 use tokio::time::{Instant, sleep, sleep_until, timeout_at};
 
 use super::changes::{ServiceGroup, find_same, needs_new_service};
+use super::closing::PortClosing;
 use super::stages::{self, AppliedGroup, GroupStage, WatchedProject};
 use super::stored;
 use crate::commands::apply::{self, Applied, BuiltInApply};
@@ -22,7 +23,7 @@ use crate::commands::{cp, rollout};
 use crate::connection::Connection;
 use crate::console::{ProgressLine, print_progress};
 use crate::container_states::statuses;
-use crate::error::CliError;
+use crate::error::{CliError, if_found};
 use crate::view::{release, text};
 use crate::waiting::{self, WatchedObjects};
 use crate::{objects, releases};
@@ -64,16 +65,36 @@ impl ProjectWriter<'_> {
         Ok(applied)
     }
 
+    /// Closes ports and routes.
+    pub async fn close(&self, closing: &PortClosing<'_>) -> Result<(), CliError> {
+        let object = closing.stored;
+        let Some(patch) = &closing.patch else { return stored::remove(self.connection, &[object], self.timeout).await };
+
+        let kind = object.kind_of().unwrap_or(Kind::Custom);
+        let patch = patch.to_string();
+        if_found(self.connection.client.patch_object(kind, self.namespace, &object.meta().name, &patch).await)?;
+
+        print_progress!("{} closed for what the files no longer publish", objects::name(object));
+        Ok(())
+    }
+
+    /// Whether an apply has changed more than metadata. A new record of the origin starts no rollout.
+    fn has_new_content(&self, applied: &Applied) -> bool {
+        let new = &applied.object;
+        applied.has_changed() && find_same(self.stored, new).is_none_or(|old| content(old) != content(new))
+    }
+
     async fn apply_group(&self, group: &ServiceGroup<'_>, project: &WatchedProject) -> Result<AppliedGroup, CliError> {
         let (mut needs, mut has_new_sources) = (Vec::new(), false);
         for object in &group.needs {
             let applied = self.apply(object).await?;
             has_new_sources |=
-                applied.has_changed() && matches!(object.kind_of(), Some(Kind::ConfigMap | Kind::Secret));
+                self.has_new_content(&applied) && matches!(object.kind_of(), Some(Kind::ConfigMap | Kind::Secret));
             needs.push(applied.object);
         }
         let applied = self.apply(group.workload).await?;
-        let is_same = !has_new_sources && !applied.has_changed() && group.workload.kind_of() == Some(Kind::Deployment);
+        let is_same =
+            !has_new_sources && !self.has_new_content(&applied) && group.workload.kind_of() == Some(Kind::Deployment);
         let mut workload = applied.object;
         // The cause of a failure may lie outside of the file, so the same release gets another try.
         if is_same && (self.is_forced || project.has_failed(&workload)) {
@@ -230,6 +251,14 @@ impl ProjectWriter<'_> {
         };
         releases::quoted_log(self.connection, request, &container.name).await
     }
+}
+
+/// An object without its metadata and status.
+fn content(object: &Object) -> serde_json::Value {
+    let mut json = objects::json(object);
+    objects::remove_field(&mut json, &["metadata"]);
+    objects::remove_field(&mut json, &["status"]);
+    json
 }
 
 /// The stage of each group, and its display. A terminal gets one line for all open groups, which changes. Any other

@@ -1,7 +1,7 @@
 //! Decides where each image of `compose up` comes from, builds it, and loads it if the cluster lacks it. A pod names a
 //! loaded image by its id, so a new build is a new release.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 
 use clap::Args;
@@ -34,6 +34,13 @@ pub struct ImageArgs {
     /// The program that builds and has your images, or none [default: docker, else podman].
     #[arg(long, value_name = "PROGRAM", env = "MINIPOD_ENGINE")]
     engine: Option<PathBuf>,
+}
+
+impl ImageArgs {
+    /// The names of the volumes that docker or podman has on this machine.
+    pub fn engine_volumes(&self) -> BTreeSet<String> {
+        ImageEngine::find(self.engine.as_deref()).map(|engine| engine.volumes()).unwrap_or_default()
+    }
 }
 
 /// All that decides the origin of one image.
@@ -105,6 +112,8 @@ pub struct PreparedImages {
     /// The name in the file, and the engine's image.
     of_engine: Vec<(String, EngineImage)>,
     pinned: PinnedImages,
+    /// The `VOLUME` paths of the images that this machine has, by the name in the file.
+    pub volumes: BTreeMap<String, Vec<String>>,
 }
 
 /// Finds the images of the chosen services, and builds the missing ones.
@@ -128,10 +137,15 @@ pub async fn prepare(
         None => Vec::new(),
     };
 
-    let mut prepared = PreparedImages { engine, of_engine: Vec::new(), pinned: PinnedImages::new() };
+    let mut prepared =
+        PreparedImages { engine, of_engine: Vec::new(), pinned: PinnedImages::new(), volumes: BTreeMap::new() };
     let mut builds = Vec::new();
     for ((service, local), in_cluster) in services.into_iter().zip(local).zip(in_cluster) {
         let (may_load, loaded) = in_cluster?;
+        if let Some(local) = &local {
+            prepared.volumes.insert(service.image.clone(), local.volumes.clone());
+        }
+
         let policy = pull_policy(project, service);
         let architectures = architectures_for(service, plan, &nodes);
         let facts = ImageFacts {
@@ -190,6 +204,7 @@ pub async fn prepare(
             // The cluster does not need an image that is only a context.
             if builds.iter().any(|wanted| wanted.image == service.image) {
                 warn_of_other_nodes(service, &built, &architectures);
+                prepared.volumes.insert(service.image.clone(), built.volumes.clone());
                 prepared.of_engine.push((service.image.clone(), built));
             }
         }

@@ -2,17 +2,23 @@
 //! result to a cluster.
 //!
 //! [`changes`] decides what `up` applies and removes, and [`stages`] what each service waits for. [`up`] and [`follow`]
-//! perform these decisions.
+//! perform these decisions. [`removal`] decides for [`down`]. Both commands ask [`scope`] which objects belong to the
+//! given files.
 
 mod addresses;
 mod build_order;
 mod changes;
+mod closing;
 mod config;
+mod data_warnings;
 mod down;
 mod engine;
 mod follow;
 mod images;
+mod origin;
 mod project;
+mod removal;
+mod scope;
 mod stages;
 mod stored;
 #[cfg(test)]
@@ -34,9 +40,9 @@ pub struct ComposeArgs {
 
 #[derive(Debug, Subcommand)]
 enum ComposeCommand {
-    /// Build and start the services, wait until they work, and remove what the file has lost.
+    /// Build and start the services, wait until they work, and remove those that have left the files.
     Up(up::ComposeUpArgs),
-    /// Remove the services. Their data stays, unless you add --volumes.
+    /// Remove the services. Their volumes stay, unless you add --volumes.
     Down(down::ComposeDownArgs),
     /// Print the objects that `up` applies. It needs no cluster.
     Config(config::ComposeConfigArgs),

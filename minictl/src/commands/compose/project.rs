@@ -98,6 +98,9 @@ pub fn read(options: &ComposeOptions) -> Result<(ComposeProject, ComposePlan), C
     project.warnings.iter().for_each(|warning| print_warning!("{warning}"));
     let plan = translate(&project, &PinnedImages::new())?;
     plan.notes.iter().for_each(|note| print_note!("{note}"));
+    for warning in &plan.warnings {
+        print_warning!("{warning}");
+    }
     Ok((project, plan))
 }
 
@@ -105,9 +108,14 @@ pub fn translate(project: &ComposeProject, images: &PinnedImages) -> Result<Comp
     minipod_compose::translate(project, &ThisMachine, images).map_err(refusal)
 }
 
-/// The namespace of a project whose services may have problems.
-pub fn namespace(options: &ComposeOptions) -> Result<String, CliError> {
-    Ok(object_name(&minipod_compose_file::project_name(options, &ThisMachine).map_err(refusal)?))
+/// Reads a project whose files may have problems, or may be missing.
+pub fn read_partially(options: &ComposeOptions) -> Result<(ComposeProject, Option<ComposeProblems>), CliError> {
+    minipod_compose_file::load_partial_project(options, &ThisMachine).map_err(refusal)
+}
+
+/// False only if this machine certainly lacks the file.
+pub fn may_exist(file: &Path) -> bool {
+    file.try_exists().unwrap_or(true)
 }
 
 pub fn refusal(problems: ComposeProblems) -> CliError {

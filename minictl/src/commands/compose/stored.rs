@@ -9,7 +9,7 @@ use minipod_proto::Kind;
 use minipod_proto::v1::{Object, ObjectMeta};
 
 use crate::connection::Connection;
-use crate::console::print_progress;
+use crate::console::{print_note, print_progress};
 use crate::error::{CliError, if_found};
 use crate::{objects, waiting};
 
@@ -43,6 +43,12 @@ pub async fn of_other_projects(connection: &Connection, namespace: &str) -> Resu
 /// The command that gives objects to the project.
 pub fn hand_over_command(names: &[String], namespace: &str) -> String {
     format!("minictl label {} -n {namespace} --overwrite {PROJECT_LABEL}={namespace}", names.join(" "))
+}
+
+/// Tells the user that an object stays, why, and how to delete it.
+pub fn report_kept(object: &Object, reason: impl std::fmt::Display) {
+    let name = objects::name(object);
+    print_note!("kept {name}: {reason}. To delete it: minictl delete {name} -n {}", object.meta().namespace);
 }
 
 async fn list_by(

@@ -1,6 +1,7 @@
 //! Tables for the decisions of `compose up`.
 
 mod faults;
+mod look_alikes;
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -16,6 +17,7 @@ use serde_json::{Value, json};
 use super::changes::{ProjectChanges, ServiceChoice, needs_new_service};
 use super::engine::{BuildCall, EngineImage, find_inspected};
 use super::images::{ImageFacts, ImageOrigin, architectures_for};
+use super::scope::{OrphanPolicy, ProjectScope};
 use super::stages::{AppliedGroup, GroupStage, WatchedProject, after_apply, before_apply};
 use crate::objects;
 
@@ -53,8 +55,20 @@ fn plan(services: &[&str]) -> ComposePlan {
     plan.unwrap_or_else(|problems| panic!("{problems}"))
 }
 
+fn scope<'a>(services: &[&str], stored: &'a [Object]) -> ProjectScope<'a> {
+    ProjectScope::new(&project(services), stored, OrphanPolicy::Warn, |_| true).expect("the same project")
+}
+
+/// The scope of a project that is not stored yet.
+fn first_up() -> ProjectScope<'static> {
+    scope(&[DB], &[])
+}
+
 fn stored_by(services: &[&str]) -> Vec<Object> {
-    let objects = plan(services).objects.into_iter().map(|planned| planned.object);
+    let mut plan = plan(services);
+    scope(services, &[]).record_origins(&mut plan);
+
+    let objects = plan.objects.into_iter().map(|planned| planned.object);
     objects.filter(|object| object.kind_of() != Some(Kind::Namespace)).collect()
 }
 
@@ -83,7 +97,7 @@ fn named_services_bring_their_dependencies() {
         [("web", true, "db migrate web"), ("web", false, "web"), ("db", true, "db")]
     {
         let choice = ServiceChoice::new(&plan, &[name.to_owned()], with_dependencies);
-        let groups = ProjectChanges::decide(&plan, &choice, &[], false).groups;
+        let groups = ProjectChanges::decide(&plan, &choice, &first_up(), false).groups;
         assert_eq!(groups.iter().map(|group| group.title.as_str()).collect::<Vec<_>>().join(" "), expected);
         let has_claim = groups.iter().any(|group| names(&group.needs).contains("persistentvolumeclaim/data"));
         assert_eq!(has_claim, expected.contains("db"), "{name}");
@@ -110,7 +124,7 @@ fn up_removes_only_what_the_file_has_lost() {
     ] {
         let (plan, stored) = (plan(now), stored_by(before));
         let choice = ServiceChoice::new(&plan, &Vec::from_iter(service.map(str::to_owned)), true);
-        let changes = ProjectChanges::decide(&plan, &choice, &stored, false);
+        let changes = ProjectChanges::decide(&plan, &choice, &scope(now, &stored), false);
         let found = [&changes.in_the_way, &changes.lost, &changes.unused_claims].map(|objects| names(objects));
         assert_eq!(found, expected, "{before:?} to {now:?}");
     }
@@ -124,7 +138,11 @@ fn a_job_runs_again_after_a_failure_or_by_force() {
         [("Complete", false, ""), ("Failed", false, "job/migrate"), ("Complete", true, "job/migrate")]
     {
         let stored = [patched(&job, &json!({"status": {"conditions": [{"type": end, "status": "True"}]}}))];
-        assert_eq!(names(&ProjectChanges::decide(&plan, &choice, &stored, is_forced).in_the_way), expected, "{end}");
+        assert_eq!(
+            names(&ProjectChanges::decide(&plan, &choice, &scope(&[DB, MIGRATE, WEB], &stored), is_forced).in_the_way),
+            expected,
+            "{end}"
+        );
     }
     let headless = named(&stored_by(&[DB]), "service/db");
     let with_address = patched(&headless, &json!({"spec": {"clusterIP": "10.43.0.9"}}));
@@ -176,7 +194,7 @@ fn a_service_waits_for_the_condition_of_its_dependency() {
     ] {
         let db = "db: {image: db, volumes: ['data:/data'], healthcheck: {test: 'true'}}";
         let plan = plan(&[db, &format!("web: {{image: app, depends_on: {{db: {{{awaited}}}}}}}")]);
-        let groups = ProjectChanges::decide(&plan, &ServiceChoice::new(&plan, &[], true), &[], false).groups;
+        let groups = ProjectChanges::decide(&plan, &ServiceChoice::new(&plan, &[], true), &first_up(), false).groups;
         let found = before_apply(&groups[1], &groups, &[stage.clone(), GroupStage::Due], &WatchedProject::default());
         assert_eq!(variant(&found), expected, "{awaited}, {stage:?}");
     }
@@ -185,7 +203,7 @@ fn a_service_waits_for_the_condition_of_its_dependency() {
 #[test]
 fn a_service_waits_for_the_pods_of_a_removed_one_with_its_claim() {
     let plan = plan(&[DB]);
-    let groups = ProjectChanges::decide(&plan, &ServiceChoice::new(&plan, &[], true), &[], false).groups;
+    let groups = ProjectChanges::decide(&plan, &ServiceChoice::new(&plan, &[], true), &first_up(), false).groups;
     let (old, running) =
         (pod("old", ("ReplicaSet", "old-1"), &json!({})), named(&stored_by(&["old: {image: a}"]), "deployment/old"));
     for (objects, expected) in [(vec![old.clone()], "Waiting"), (vec![old, running], "Due"), (vec![], "Due")] {
@@ -289,7 +307,7 @@ fn up_waits_for_no_watch_that_could_undo_nothing() {
         let patch = json!({"spec": {"containers": [container]}, "status": status});
         let project = watched([workload.clone(), patched(&pod("db", ("ReplicaSet", "db-2"), &json!({})), &patch)]);
         let plan = plan(&[service]);
-        let groups = ProjectChanges::decide(&plan, &ServiceChoice::new(&plan, &[], true), &[], false).groups;
+        let groups = ProjectChanges::decide(&plan, &ServiceChoice::new(&plan, &[], true), &first_up(), false).groups;
         let stages = [
             after_apply(&AppliedGroup { workload, needs: Vec::new() }, Duration::ZERO, &project),
             before_apply(&groups[0], &groups, &[GroupStage::Due], &project),
@@ -353,6 +371,7 @@ fn each_image_has_one_origin() {
             digest: String::new(),
             is_in_registry: has("pulled"),
             architecture: Some("amd64".to_owned()),
+            volumes: Vec::new(),
         };
         let origin: ImageOrigin = ImageFacts {
             must_not_build: has("--no-build"),
@@ -396,7 +415,13 @@ fn the_images_of_docker_and_podman_are_found() {
         {"Id": "7", "RepoTags": ["nginx:1"], "Identity": {"Pull": [{"Repository": "docker.io/library/nginx"}]}},
     ]);
     let image = |name: &str, id: u8, is_in_registry| {
-        Some(EngineImage { name: name.to_owned(), digest: format!("sha256:{id}"), is_in_registry, architecture: None })
+        Some(EngineImage {
+            name: name.to_owned(),
+            digest: format!("sha256:{id}"),
+            is_in_registry,
+            architecture: None,
+            volumes: Vec::new(),
+        })
     };
     let expected = [image("app", 1, false), None, image("localhost/tool:1", 2, false), image("redis:7", 3, true)];
     assert_eq!(find_inspected(output.to_string().as_bytes(), &["app", "app:2", "tool:1", "redis:7"]), expected);

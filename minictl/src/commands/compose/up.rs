@@ -8,16 +8,18 @@ use futures_util::stream::{self, StreamExt};
 use minipod_api_types::HorizontalPodAutoscaler;
 use minipod_client::{ClientError, Query};
 use minipod_compose::ComposePlan;
-use minipod_compose_file::{ComposeOptions, ComposeProblems};
+use minipod_compose_file::{ComposeOptions, ComposeProblems, ComposeProject};
 use minipod_proto::Kind;
 use minipod_proto::data_kinds::{BackupDestination, BackupPlan};
 use minipod_proto::v1::Object;
 
 use super::changes::{ProjectChanges, ServiceChoice, ServiceGroup, find_same, needs_new_service};
+use super::closing::PortClosing;
 use super::follow::ProjectWriter;
-use super::images::{self, ImageArgs};
+use super::images::{self, ImageArgs, PreparedImages};
+use super::scope::{OrphanPolicy, ProjectScope};
 use super::stages::{GroupStage, WatchedProject};
-use super::{addresses, project, stored};
+use super::{addresses, data_warnings, project, stored};
 use crate::args::duration_or_unlimited;
 use crate::commands::apply;
 use crate::connection::{Connection, WITHOUT_WARNINGS};
@@ -51,8 +53,8 @@ pub struct ComposeUpArgs {
     /// Has no effect, because that is always done.
     #[arg(long, hide = true)]
     wait: bool,
-    /// Has no effect, because that is always done.
-    #[arg(long, hide = true)]
+    /// Also remove the project's services that came from other files [default: COMPOSE_REMOVE_ORPHANS].
+    #[arg(long)]
     remove_orphans: bool,
 }
 
@@ -64,16 +66,24 @@ pub async fn run(connection: &Connection, project: ComposeOptions, options: &Com
     let (stored, autoscaled) =
         tokio::join!(stored::list(connection, namespace, is_planned), autoscaled(connection, namespace));
     let stored = stored?;
-    check_names(connection, &unpinned, &choice, &stored).await?;
-    let images = images::prepare(connection, &project, (&unpinned, &choice), &stored, &options.images).await?;
+
+    let policy = OrphanPolicy::new(&project, options.remove_orphans);
+    let scope = ProjectScope::new(&project, &stored, policy, project::may_exist)?;
     let is_forced = options.force_recreate;
     let writer = ProjectWriter { connection, namespace, stored: &stored, autoscaled, is_forced, timeout };
-    create_namespace(connection, &unpinned).await?;
-    // These warnings would name objects that `up` is about to make. The real writes bring the true ones.
-    Box::pin(WITHOUT_WARNINGS.scope((), dry_run(&writer, choice.objects(&unpinned)))).await?;
 
-    let plan = project::translate(&project, &images.load(connection).await?)?;
-    let changes = ProjectChanges::decide(&plan, &choice, &stored, is_forced);
+    // The ports do not depend on the images, so they close before a load can fail.
+    let closings = ProjectChanges::decide(&unpinned, &choice, &scope, is_forced).closings;
+    let prepared = Box::pin(prepare(&writer, &project, &unpinned, &choice, &scope, &options.images)).await;
+    let images = prepared.inspect_err(|_| warn_still_open(&closings))?;
+    for (position, closing) in closings.iter().enumerate() {
+        writer.close(closing).await.inspect_err(|_| warn_still_open(&closings[position..]))?;
+    }
+
+    let mut plan = project::translate(&project, &images.load(connection).await?)?;
+    scope.record_origins(&mut plan);
+
+    let changes = ProjectChanges::decide(&plan, &choice, &scope, is_forced);
     stored::remove(connection, &changes.in_the_way, timeout).await?;
     for object in &changes.first {
         writer.apply(object).await?;
@@ -95,7 +105,46 @@ pub async fn run(connection: &Connection, project: ComposeOptions, options: &Com
         let name = objects::name(claim);
         print_note!("no service uses {name}. Its data stays until: minictl delete {name} -n {namespace}");
     }
+    if let Some(schedule) = changes.kept_schedule {
+        stored::report_kept(schedule, "the backup schedule may come from other files");
+    }
     addresses::print_all(connection, (&plan, &choice), &stored, &watched).await
+}
+
+/// Builds the images, checks the plan, and prints the warnings about data. Creates at most the namespace.
+async fn prepare(
+    writer: &ProjectWriter<'_>,
+    project: &ComposeProject,
+    plan: &ComposePlan,
+    choice: &ServiceChoice,
+    scope: &ProjectScope<'_>,
+    options: &ImageArgs,
+) -> Result<PreparedImages, CliError> {
+    let connection = writer.connection;
+    scope.check_orphans_unharmed(plan, choice)?;
+    check_names(connection, plan, choice, scope.stored).await?;
+    let images = images::prepare(connection, project, (plan, choice), scope.stored, options).await?;
+
+    let mut warnings = data_warnings::of_claims(project, plan, choice, scope, || options.engine_volumes());
+    warnings.extend(data_warnings::of_image_volumes(plan, choice, &images.volumes));
+    warnings.extend(scope.orphan_warning());
+    for warning in warnings {
+        print_warning!("{warning}");
+    }
+
+    create_namespace(connection, plan).await?;
+    // These warnings would name objects that `up` is about to make. The real writes bring the true ones.
+    Box::pin(WITHOUT_WARNINGS.scope((), dry_run(writer, choice.objects(plan)))).await?;
+    Ok(images)
+}
+
+fn warn_still_open(closings: &[PortClosing]) {
+    for closing in closings.iter().filter(|closing| closing.stored.kind_of() != Some(Kind::NetworkPolicy)) {
+        print_warning!(
+            "{} is still open at a port or route that the files no longer have",
+            objects::name(closing.stored)
+        );
+    }
 }
 
 /// Why a BackupPlan cannot use its destination.

@@ -7,7 +7,7 @@ use minipod_proto::Kind;
 use minipod_proto::v1::Object;
 use serde_json::json;
 
-use super::{DB, MIGRATE, WEB, in_release, named, names, patched, plan, pod, stored_by, variant, watched};
+use super::{DB, MIGRATE, WEB, first_up, in_release, named, names, patched, plan, pod, stored_by, variant, watched};
 use crate::commands::compose::addresses::{checked_address, gets_further_port};
 use crate::commands::compose::build_order;
 use crate::commands::compose::changes::{ProjectChanges, ServiceChoice};
@@ -20,7 +20,7 @@ fn each_service_gets_a_shared_content_in_its_own_turn() {
     for (section, object) in [("secrets", "secret/NAME-secret-key"), ("configs", "configmap/NAME-config-key")] {
         let [migrate, web] = [MIGRATE, WEB].map(|service| service.replace("app", &format!("app, {section}: [key]")));
         let plan = plan(&[DB, &migrate, &format!("{web}{settings}")]);
-        let changes = ProjectChanges::decide(&plan, &ServiceChoice::new(&plan, &[], true), &[], false);
+        let changes = ProjectChanges::decide(&plan, &ServiceChoice::new(&plan, &[], true), &first_up(), false);
         assert_eq!((names(&changes.first).as_str(), changes.groups.len()), ("", 3));
         for group in &changes.groups[1..] {
             let mut sources = group.needs.clone();

@@ -1,0 +1,80 @@
+//! Decides how `compose up` closes the ports and routes that the files no longer have. That is its first change, so
+//! that no failing service can leave them open. No I/O.
+
+use minipod_api_types::{Ingress, IngressRule, JsonField, NetworkPolicy, Service, ServicePort, ServiceType};
+use minipod_proto::v1::Object;
+use minipod_proto::{Kind, templates};
+use serde_json::{Value, json};
+
+use super::stored::service_of;
+
+/// One write that closes something.
+pub struct PortClosing<'a> {
+    pub stored: &'a Object,
+    /// A merge patch. `None` deletes the object.
+    pub patch: Option<Value>,
+}
+
+/// Whether an object lets clients in from outside the cluster.
+pub fn is_entrance(object: &Object) -> bool {
+    match object.kind_of() {
+        Some(Kind::Ingress) => true,
+        Some(Kind::Service) => {
+            matches!(Service::of(object).spec.r#type, ServiceType::LoadBalancer | ServiceType::NodePort)
+        }
+        _ => false,
+    }
+}
+
+impl<'a> PortClosing<'a> {
+    /// For an object that `up` is going to remove.
+    pub fn of_lost(stored: &'a Object) -> Option<Self> {
+        if is_entrance(stored) || templates::pod_of(stored).is_some_and(|pod| pod.spec().host_network) {
+            return Some(PortClosing { stored, patch: None });
+        }
+
+        // A service's own policy opens its published ports to all pods. The rest of it must outlive the old pods.
+        let is_own_policy = stored.kind_of() == Some(Kind::NetworkPolicy) && service_of(stored.meta()).is_some();
+        let opens_ports = is_own_policy && !NetworkPolicy::of(stored).spec.ingress.is_empty();
+        opens_ports.then(|| PortClosing { stored, patch: Some(json!({"spec": {"ingress": null}})) })
+    }
+
+    /// For an object that stays, and may lose some of its ports or routes.
+    pub fn of_changed(stored: &'a Object, planned: &Object) -> Option<Self> {
+        if !is_entrance(planned) {
+            return None;
+        }
+
+        let spec = if planned.kind_of() == Some(Kind::Ingress) {
+            let wanted = Ingress::of(planned).spec;
+            let rules = narrowed(&Ingress::of(stored).spec.rules, &wanted.rules, is_same_route)?;
+            json!({"rules": rules.write(), "tls": (!wanted.tls.is_empty()).then(|| wanted.tls.write())})
+        } else {
+            let ports = narrowed(&Service::of(stored).spec.ports, &Service::of(planned).spec.ports, is_same_port)?;
+            json!({"ports": ports.write()})
+        };
+        Some(PortClosing { stored, patch: Some(json!({"spec": spec})) })
+    }
+}
+
+/// The open entries that are still wanted, or `None` if all are. New entries wait for their service's turn, unless the
+/// list would be empty. That is invalid, and deleting the object would drop restrictions that the user has added to it.
+fn narrowed<T: Clone>(open: &[T], wanted: &[T], is_same: fn(&T, &T) -> bool) -> Option<Vec<T>> {
+    let staying: Vec<T> = open.iter().filter(|old| wanted.iter().any(|new| is_same(old, new))).cloned().collect();
+    if staying.len() == open.len() {
+        return None;
+    }
+
+    Some(if staying.is_empty() { wanted.to_vec() } else { staying })
+}
+
+fn is_same_port(old: &ServicePort, new: &ServicePort) -> bool {
+    old.port == new.port && old.protocol == new.protocol
+}
+
+fn is_same_route(old: &IngressRule, new: &IngressRule) -> bool {
+    let old_paths = old.http().paths.iter().map(|path| &path.path);
+    let new_paths = new.http().paths.iter().map(|path| &path.path);
+
+    old.host == new.host && old_paths.eq(new_paths)
+}

@@ -1,0 +1,128 @@
+//! Decides what `compose down` removes, and why a claim survives `--volumes`. No I/O.
+
+use std::fmt;
+
+use minipod_compose::{DeclaredClaim, NODE_CLAIM, object_name};
+use minipod_proto::v1::Object;
+use minipod_proto::{Kind, claims, templates};
+
+use super::changes::{claims_of, is_workload};
+use super::closing::is_entrance;
+use super::origin::{ClaimContent, ObjectOrigin};
+use super::scope::ProjectScope;
+use super::stored::service_of;
+use crate::objects;
+
+/// The objects without data that `down` removes.
+#[derive(Default)]
+pub struct ServiceRemoval<'a> {
+    /// The entrances, and then the workloads.
+    pub at_once: Vec<&'a Object>,
+    /// A terminating pod still needs its policies and its files.
+    pub after_pods: Vec<&'a Object>,
+    /// The workloads that are not removed.
+    pub staying: Vec<&'a Object>,
+}
+
+impl<'a> ServiceRemoval<'a> {
+    /// `named` are the services on the command line.
+    pub fn decide(scope: &ProjectScope<'a>, named: &[String]) -> Self {
+        let workloads = scope.stored.iter().filter(|object| is_workload(object));
+        let staying = workloads.filter(|workload| !is_chosen(scope, named, workload)).collect();
+        let mut removal = ServiceRemoval { staying, ..ServiceRemoval::default() };
+
+        for object in scope.stored {
+            let is_removed = match object.kind_of() {
+                Some(Kind::PersistentVolumeClaim | Kind::BackupPlan) => false,
+                _ if is_workload(object) || service_of(object.meta()).is_some() => is_chosen(scope, named, object),
+                _ => named.is_empty() && scope.may_remove_shared(object, &removal.staying),
+            };
+
+            if is_removed && (is_workload(object) || is_entrance(object)) {
+                removal.at_once.push(object);
+            } else if is_removed {
+                removal.after_pods.push(object);
+            }
+        }
+
+        removal.at_once.sort_by_key(|object| is_workload(object));
+        removal
+    }
+}
+
+/// Whether `down` removes the service of this object or pod.
+pub fn is_chosen(scope: &ProjectScope, named: &[String], object: &Object) -> bool {
+    let Some(service) = service_of(object.meta()) else {
+        return named.is_empty() && scope.may_remove_shared(object, &[]);
+    };
+
+    !scope.is_kept_orphan(object) && (named.is_empty() || named.iter().any(|name| object_name(name) == service))
+}
+
+/// Why `down --volumes` keeps a claim.
+#[derive(Debug, PartialEq, Eq)]
+pub enum KeepReason {
+    Directory,
+    HostPaths,
+    External,
+    Undeclared,
+    OtherVolume,
+    Unrecorded,
+    UsedBy(String),
+}
+
+impl fmt::Display for KeepReason {
+    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
+        out.write_str(match self {
+            KeepReason::Directory => "it holds the data of a mounted directory",
+            KeepReason::HostPaths => "it binds services to the node that has their host paths",
+            KeepReason::External => "the volume is external",
+            KeepReason::Undeclared => "no service of the given files and profiles declares it",
+            KeepReason::OtherVolume => "it was created for a volume with another key or name",
+            KeepReason::Unrecorded => "it has no record of its project and volume, and its name is ambiguous",
+            KeepReason::UsedBy(user) => return write!(out, "{user} still uses it"),
+        })
+    }
+}
+
+/// `None` if `down --volumes` deletes the claim. `remaining` are the pods and workloads that are left in the namespace.
+pub fn reason_to_keep(scope: &ProjectScope, claim: &Object, remaining: &[Object]) -> Option<KeepReason> {
+    let name = &claim.meta().name;
+    let content = ClaimContent::stored_in(claim);
+
+    let reason = match scope.claims.get(name) {
+        None if name == NODE_CLAIM => KeepReason::HostPaths,
+        Some(DeclaredClaim::External) => KeepReason::External,
+        declared if declared == Some(&DeclaredClaim::Directory) || content == Some(ClaimContent::Directory) => {
+            KeepReason::Directory
+        }
+        None if scope.has_files() || !was_declared_at_last_up(scope, name) => KeepReason::Undeclared,
+        Some(_) if !scope.declares_as_stored(name) => KeepReason::OtherVolume,
+        Some(_) if content.is_none() && is_ambiguous(scope, claim) => KeepReason::Unrecorded,
+        _ => KeepReason::UsedBy(objects::name(remaining.iter().find(|object| uses(object, name))?)),
+    };
+    Some(reason)
+}
+
+fn was_declared_at_last_up(scope: &ProjectScope, claim: &str) -> bool {
+    scope.stored.iter().filter_map(ObjectOrigin::read).any(|origin| origin.volumes.contains(claim))
+}
+
+/// A hyphen in a name may stand for an underscore. A claim without a record then needs a declared service as a witness.
+fn is_ambiguous(scope: &ProjectScope, claim: &Object) -> bool {
+    let meta = claim.meta();
+    let mut declared = scope.stored.iter().filter(|object| scope.declares_service_of(object));
+
+    (meta.namespace.contains('-') || meta.name.contains('-'))
+        && !declared.any(|object| claims_of(object).contains(&meta.name))
+}
+
+/// A deleted claim would wait for such a user, and then vanish unexpectedly.
+fn uses(object: &Object, claim: &str) -> bool {
+    match object.as_pod() {
+        Some(pod) => claims::of_pod(pod).contains(claim),
+        // The ReplicaSets of a removed Deployment may outlive its pods for a moment.
+        None if object.kind_of() == Some(Kind::ReplicaSet) && object.meta().controller().is_some() => false,
+        None => templates::pod_with_claim(object, claim).is_some(),
+    }
+}

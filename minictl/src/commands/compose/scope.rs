@@ -1,0 +1,266 @@
+//! Decides which stored objects a command may touch. Several compose files can share one project. A stored service that
+//! the given files do not declare, and that is not known to have come from them, is an *orphan*. No I/O.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::path::Path;
+
+use minipod_api_types::NetworkPolicy;
+use minipod_compose::{ComposePlan, DeclaredClaim, declared_claims, object_name};
+use minipod_compose_file::ComposeProject;
+use minipod_proto::v1::Object;
+use minipod_proto::{Kind, Resource, templates};
+
+use super::changes::{ServiceChoice, claims_of, find_same, is_workload};
+use super::origin::{ClaimContent, ObjectOrigin};
+use super::stored::service_of;
+use crate::error::CliError;
+use crate::objects;
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum OrphanPolicy {
+    Warn,
+    Ignore,
+    Remove,
+}
+
+impl OrphanPolicy {
+    /// The flag `--remove-orphans` wins over the variables. If those contradict each other, nothing is removed.
+    pub fn new(project: &ComposeProject, has_flag: bool) -> OrphanPolicy {
+        match (has_flag, project.removes_orphans, project.ignores_orphans) {
+            (true, _, _) | (false, true, false) => OrphanPolicy::Remove,
+            (false, false, true) => OrphanPolicy::Ignore,
+            _ => OrphanPolicy::Warn,
+        }
+    }
+}
+
+/// The given files, compared with the stored objects of their project.
+pub struct ProjectScope<'a> {
+    pub stored: &'a [Object],
+    pub policy: OrphanPolicy,
+    pub claims: BTreeMap<String, DeclaredClaim>,
+    origin: ObjectOrigin,
+    /// The label values of the declared services, including those of inactive profiles.
+    services: BTreeSet<String>,
+    /// The directories that this checkout had before it was moved, or that it has on other machines.
+    former_directories: BTreeSet<String>,
+    orphans: BTreeSet<&'a str>,
+}
+
+impl<'a> ProjectScope<'a> {
+    /// `exists` tells whether this machine has a file. Fails if another project occupies the namespace.
+    pub fn new(
+        project: &ComposeProject,
+        stored: &'a [Object],
+        policy: OrphanPolicy,
+        exists: impl Fn(&Path) -> bool,
+    ) -> Result<Self, CliError> {
+        check_project_name(&project.name, stored)?;
+
+        let names = project.services.keys().chain(&project.inactive_services);
+        let mut scope = ProjectScope {
+            stored,
+            policy,
+            claims: declared_claims(project),
+            origin: ObjectOrigin::of_project(project),
+            services: names.map(|name| object_name(name)).collect(),
+            former_directories: BTreeSet::new(),
+            orphans: BTreeSet::new(),
+        };
+
+        // Nearly every file is called compose.yaml. So one in another directory counts as the same file only if it
+        // shares a service with this one, and is no longer there.
+        scope.former_directories = stored
+            .iter()
+            .filter(|object| is_workload(object) && scope.declares_service_of(object))
+            .filter_map(ObjectOrigin::read)
+            .filter(|origin| !origin.paths().iter().all(|path| exists(path)))
+            .map(|origin| origin.directory)
+            .collect();
+
+        scope.orphans = stored
+            .iter()
+            .filter(|object| !scope.declares_service_of(object) && !scope.is_source_of(object))
+            .filter_map(|object| service_of(object.meta()))
+            .collect();
+        Ok(scope)
+    }
+
+    /// False if the command has only the project's name. It then covers the objects of all files, as in Docker.
+    pub fn has_files(&self) -> bool {
+        !self.origin.files.is_empty()
+    }
+
+    pub fn declares_service_of(&self, object: &Object) -> bool {
+        service_of(object.meta()).is_some_and(|service| self.services.contains(service))
+    }
+
+    /// Whether all files that an object came from are among the given ones.
+    pub fn is_source_of(&self, object: &Object) -> bool {
+        if !self.has_files() {
+            return true;
+        }
+        let Some(origin) = ObjectOrigin::read(object).filter(|origin| !origin.has_piped_file()) else { return false };
+
+        origin.paths().is_subset(&self.origin.paths())
+            || (self.former_directories.contains(&origin.directory) && origin.files.is_subset(&self.origin.files))
+    }
+
+    pub fn is_orphan(&self, object: &Object) -> bool {
+        service_of(object.meta()).is_some_and(|service| self.orphans.contains(service))
+    }
+
+    pub fn is_kept_orphan(&self, object: &Object) -> bool {
+        self.policy != OrphanPolicy::Remove && self.is_orphan(object)
+    }
+
+    /// Whether an object that belongs to no single service can go, while the workloads `staying` remain.
+    pub fn may_remove_shared(&self, object: &Object, staying: &[&Object]) -> bool {
+        match object.kind_of() {
+            Some(Kind::NetworkPolicy) => !staying.iter().any(|workload| isolates(object, workload)),
+            Some(Kind::BackupPlan) => self.is_source_of(object),
+            _ => staying.is_empty() && (self.policy == OrphanPolicy::Remove || self.is_source_of(object)),
+        }
+    }
+
+    /// Names the orphans that stay, and the way to remove them.
+    pub fn orphan_warning(&self) -> Option<String> {
+        if self.policy != OrphanPolicy::Warn || self.orphans.is_empty() {
+            return None;
+        }
+
+        let services: Vec<String> = self.orphans.iter().map(|service| self.describe_orphan(service)).collect();
+        Some(format!(
+            "kept these orphan services and their ports, because the given files do not declare them: {}. To remove \
+             them, repeat the command with --remove-orphans",
+            services.join(", ")
+        ))
+    }
+
+    fn describe_orphan(&self, service: &str) -> String {
+        let mut own = self.stored.iter().filter(|object| service_of(object.meta()) == Some(service));
+        match own.find_map(ObjectOrigin::read) {
+            Some(origin) => {
+                format!("{service} (from {} in {})", Vec::from_iter(origin.files).join(" + "), origin.directory)
+            }
+            None => format!("{service} (no record of its files)"),
+        }
+    }
+
+    /// Fails if the plan would damage an orphan that stays.
+    pub fn check_orphans_unharmed(&self, plan: &ComposePlan, choice: &ServiceChoice) -> Result<(), CliError> {
+        for orphan in self.stored.iter().filter(|object| self.is_kept_orphan(object)) {
+            for planned in choice.objects(plan) {
+                let Some((harm, alternative)) = self.harm(planned, orphan) else { continue };
+
+                let service = service_of(orphan.meta()).unwrap_or_default();
+                return Err(CliError::failed(
+                    format!(
+                        "{} {harm} the service {service}, which these files do not declare",
+                        objects::name(planned)
+                    ),
+                    format!(
+                        "nothing was changed. To remove {service}, add --remove-orphans; to keep it, {alternative}"
+                    ),
+                ));
+            }
+        }
+        Ok(())
+    }
+
+    /// What a planned object would do to an object of an orphan, and how to avoid that.
+    fn harm(&self, planned: &Object, orphan: &Object) -> Option<(&'static str, &'static str)> {
+        match find_same(self.stored, planned) {
+            Some(old) if std::ptr::eq(old, orphan) => Some(("would replace an object of", "choose another name")),
+            Some(old) if isolates(old, orphan) && !isolates(planned, orphan) => {
+                Some(("would no longer isolate", "declare the network in the same way in all files"))
+            }
+            None if self.policy == OrphanPolicy::Warn && self.may_be_renamed(orphan, planned) => {
+                Some(("would run on the same data as", "set COMPOSE_IGNORE_ORPHANS=true"))
+            }
+            _ => None,
+        }
+    }
+
+    /// Whether a new workload may be the orphan under another name. A renamed database must not run twice.
+    fn may_be_renamed(&self, orphan: &Object, new: &Object) -> bool {
+        !claims_of(new).is_disjoint(&claims_of(orphan))
+            && ObjectOrigin::read(orphan).is_none_or(|origin| !origin.files.is_disjoint(&self.origin.files))
+    }
+
+    /// Gives each planned object its record.
+    pub fn record_origins(&self, plan: &mut ComposePlan) {
+        for planned in &mut plan.objects {
+            if let Some(origin) = self.origin_for(&planned.object) {
+                origin.write(&mut planned.object);
+            }
+        }
+    }
+
+    fn origin_for(&self, planned: &Object) -> Option<ObjectOrigin> {
+        let old = find_same(self.stored, planned);
+        let mut origin = self.origin.clone();
+
+        match planned.kind_of()? {
+            Kind::Namespace => return None,
+            Kind::PersistentVolumeClaim => {
+                // A claim keeps the purpose of its data, and one that has ever held a directory stays protected.
+                origin.content = self.declared_content(&planned.meta().name);
+                if origin.content != Some(ClaimContent::Directory) {
+                    origin.content = old.and_then(ClaimContent::stored_in).or(origin.content);
+                }
+            }
+            Kind::BackupPlan => {
+                // A second file can change the schedule, but must not become entitled to remove it.
+                let first = old.filter(|old| !self.is_source_of(old)).and_then(ObjectOrigin::read);
+                origin = first.unwrap_or(origin);
+            }
+            _ => {
+                origin.volumes = claims_of(planned);
+                origin.volumes.retain(|claim| self.declares_as_stored(claim));
+            }
+        }
+        Some(origin)
+    }
+
+    pub fn declared_content(&self, claim: &str) -> Option<ClaimContent> {
+        self.claims.get(claim).and_then(ClaimContent::declared_as)
+    }
+
+    pub fn stored_claims(&self) -> impl Iterator<Item = &'a Object> + use<'a> {
+        self.stored.iter().filter(|object| object.kind_of() == Some(Kind::PersistentVolumeClaim))
+    }
+
+    /// Whether the files declare this claim as their own volume, and no stored claim says that it holds something else.
+    pub fn declares_as_stored(&self, claim: &str) -> bool {
+        let stored = self.stored_claims().find(|stored| stored.meta().name == claim).and_then(ClaimContent::stored_in);
+
+        match self.declared_content(claim) {
+            None | Some(ClaimContent::Directory) => false,
+            Some(declared) => stored.is_none_or(|stored| stored == declared),
+        }
+    }
+}
+
+/// A record with the name of another namespace comes from a restore. The user has handed that object over.
+fn check_project_name(name: &str, stored: &[Object]) -> Result<(), CliError> {
+    let namespace = object_name(name);
+    let mut recorded = stored.iter().filter_map(ObjectOrigin::read).map(|origin| origin.project);
+    let Some(other) = recorded.find(|other| other != name && object_name(other) == namespace) else { return Ok(()) };
+
+    Err(CliError::failed(
+        format!("the namespace {namespace} belongs to the project {other}, not to {name}"),
+        format!("nothing was changed. If you mean that project, add `-p {other}`; otherwise choose another name"),
+    ))
+}
+
+/// Whether `policy` is a network policy that selects the pods of `workload`.
+fn isolates(policy: &Object, workload: &Object) -> bool {
+    if policy.kind_of() != Some(Kind::NetworkPolicy) {
+        return false;
+    }
+    let Some(pod) = templates::pod_of(workload) else { return false };
+
+    let selector = NetworkPolicy::of(policy).spec.pod_selector;
+    selector.match_labels.iter().all(|(key, value)| pod.meta().labels.get(key) == Some(value))
+}
