@@ -6,6 +6,8 @@
 
 mod pause;
 mod remains;
+#[cfg(test)]
+mod tests;
 mod waiting_definitions;
 
 use std::{
@@ -158,12 +160,18 @@ fn next_to_go(mut left: Vec<Arc<CachedObject>>) -> Vec<Arc<CachedObject>> {
 
 /// Deletes the objects whose turn has come, and returns an error if there is one. If one object cannot be deleted, the
 /// deletion of the others continues.
-async fn delete_contents(chain: &WriteChain, kind: Kind, name: &str) -> Result<(), ApiError> {
+async fn delete_contents(chain: &WriteChain, kind: Kind, marked: &CachedObject) -> Result<(), ApiError> {
+    let cache = &chain.registry.cache;
     loop {
-        let next = next_to_go(contents(&chain.registry.cache, kind, name)?);
-        if next.is_empty() {
+        let next = next_to_go(contents(cache, kind, &marked.key)?);
+
+        // Another API server may have finished the deletion, and a user may have used the name again. This check comes
+        // after the listing, so that it covers every listed object.
+        let is_same = cache.get(kind, &marked.key).is_some_and(|present| present.outline.uid == marked.outline.uid);
+        if next.is_empty() || !is_same {
             return Ok(());
         }
+
         let delete = |entry: Arc<CachedObject>| {
             let resource = chain.extensions.resource_of(entry.object.stored_kind(), &entry.key);
             chain.delete_entry(WriteRequest::by_controller(Operation::Delete, resource), entry)
@@ -181,7 +189,7 @@ async fn empty(chain: &WriteChain, kind: Kind, marked: &CachedObject) -> Result<
     // The creation of an object fails if its namespace has changed meanwhile, so no object appears after the namespace
     // is marked for deletion. A cache that shows the mark therefore shows all objects of the namespace.
     chain.registry.cache.reach(marked.revision).await?;
-    let deleted = delete_contents(chain, kind, &marked.key).await;
+    let deleted = delete_contents(chain, kind, marked).await;
     chain.registry.catch_up().await?;
     let mut left = contents(&chain.registry.cache, kind, &marked.key)?;
     let mut outcome = TaskOutcome::Waiting;
