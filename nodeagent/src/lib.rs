@@ -56,6 +56,8 @@ pub mod api;
 pub mod claim_data;
 pub mod config;
 mod connections;
+#[cfg(test)]
+mod deletion_tests;
 pub mod devices;
 mod free_memory;
 pub mod freezer;

@@ -212,6 +212,12 @@ impl Paths {
         of_residents.into_iter().chain(others).chain([self.warnings()]).collect()
     }
 
+    /// The files with the node's credentials.
+    #[must_use]
+    pub fn login_files(&self) -> [PathBuf; 3] {
+        ["node.conf", "node.joined", "node.machine"].map(|name| self.data.join(name))
+    }
+
     /// Everything that the agent makes in its data directory.
     #[must_use]
     pub fn in_data_dir(&self) -> Vec<PathBuf> {
@@ -227,9 +233,8 @@ impl Paths {
             self.generated(),
         ]);
         // The images' layers, and the files of the pod network and of the node's login.
-        all.extend(
-            ["layers", "ipam", "ports", "node.conf", "node.joined", "node.machine"].map(|name| self.data.join(name)),
-        );
+        all.extend(["layers", "ipam", "ports"].map(|name| self.data.join(name)));
+        all.extend(self.login_files());
         all.extend([NodeKey::FILE, VIEW_FILE].map(|name| self.data.join(name)));
         all
     }

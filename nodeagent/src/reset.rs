@@ -22,6 +22,9 @@ use crate::{apparmor, net, report};
 /// The `--data-mark` of the systemd unit. A reset from a shell lacks the unit's variables.
 const INSTALLED_MARK: &str = "/etc/minipod/nodeagent.data";
 
+/// Every agent leaves this file in its run directory.
+const LOCK_FILE: &str = "agent.lock";
+
 type Outcome = Result<(), Box<dyn Error>>;
 
 /// Removes the pods, and with [`ResetExtent::All`] also the agent's files.
@@ -35,7 +38,7 @@ pub fn run(config: &Config, extent: ResetExtent) -> Result<(), String> {
 fn reset(config: &Config, extent: ResetExtent) -> Outcome {
     let paths = Paths::new(&config.run_dir, &config.data_dir);
     // Taking the lock fails if an agent is running.
-    let _lock = config.run_dir.is_dir().then(|| lock_dir(&config.run_dir)).transpose()?;
+    let _lock = config.run_dir.join(LOCK_FILE).is_file().then(|| lock_dir(&config.run_dir)).transpose()?;
     kill_pods(&paths, &config.cgroup_root)?;
     resident::stop(&paths.dns_lock())?;
     gateway::kill(&paths)?;
@@ -49,10 +52,9 @@ fn reset(config: &Config, extent: ResetExtent) -> Outcome {
     for dir in kubelet_dirs.mount_roots(&paths) {
         unmount_below(&dir)?;
     }
-    remove(&config.run_dir, &paths.in_run_dir())?;
+    remove_run_dir(&config.run_dir, &paths)?;
     if extent == ResetExtent::All {
-        remove_kubelet_dirs(&kubelet_dirs, &paths)?;
-        remove(&config.data_dir, &paths.in_data_dir())?;
+        remove_data_dir(&kubelet_dirs, &paths)?;
         // The next agent would otherwise wait for the removed files.
         let mark = DataMark(config.data_mark.clone().unwrap_or_else(|| INSTALLED_MARK.into()));
         if mark.missing() == Some(paths.starts()) {
@@ -60,6 +62,38 @@ fn reset(config: &Config, extent: ResetExtent) -> Outcome {
         }
     }
     Ok(())
+}
+
+/// Removes the agent's files from the run directory, if an agent has used it.
+pub(crate) fn remove_run_dir(dir: &Path, paths: &Paths) -> Outcome {
+    let lock = dir.join(LOCK_FILE);
+    if !lock.is_file() {
+        return remove(dir, &[]);
+    }
+
+    remove(dir, &ending_with(paths.in_run_dir(), &[lock]))
+}
+
+/// Removes the agent's files from the data directory, if an agent has used it. Other programs have directories named
+/// `images`, `logs` or `var` too, and a wrong `--data-dir` must not delete those.
+pub(crate) fn remove_data_dir(kubelet_dirs: &KubeletDirs, paths: &Paths) -> Outcome {
+    // Version 0.1.0 wrote no file `starts`.
+    let is_used = paths.starts().is_file() || (paths.pods_data().is_dir() && paths.claims().is_dir());
+    if !is_used {
+        eprintln!("minipod-nodeagent: no agent has run in {}, so its directories stay", paths.data().display());
+        // A join writes the node's credentials before the agent's first start.
+        return remove(paths.data(), &paths.login_files());
+    }
+
+    remove_kubelet_dirs(kubelet_dirs, paths)?;
+    remove(paths.data(), &ending_with(paths.in_data_dir(), &[paths.claims(), paths.pods_data(), paths.starts()]))
+}
+
+/// Moves the entries that identify a directory to the end, so that an interrupted reset can be repeated.
+fn ending_with(mut entries: Vec<PathBuf>, last: &[PathBuf]) -> Vec<PathBuf> {
+    entries.retain(|entry| !last.contains(entry));
+    entries.extend_from_slice(last);
+    entries
 }
 
 fn remove_kubelet_dirs(dirs: &KubeletDirs, paths: &Paths) -> Outcome {

@@ -3,7 +3,7 @@
 //! list of this node's pods, the agent removes everything that belongs to no pod.
 
 use std::collections::{BTreeSet, HashSet};
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -100,13 +100,10 @@ pub fn remove_strays(host: &PodHost, pods: &Pods) {
         }
         remove_if_stray(pods, &uid, &paths.pod(&uid).data);
     }
-    for entry in std::fs::read_dir(paths.logs()).into_iter().flatten().flatten() {
-        let name = entry.file_name();
-        // The name is namespace_name_uid. Neither a namespace nor a name has an underscore.
-        let uid = name.to_str().and_then(|name| name.rsplit('_').next()).and_then(Uid::parse);
-        if let Some(uid) = uid.filter(|uid| !pods.has(uid)) {
-            host.kept_logs.keep(&entry.path(), None, wall_ms().cast_signed());
-            remove_if_stray(pods, &uid, &entry.path());
+    for (uid, dir) in pod_log_dirs(paths) {
+        if !pods.has(&uid) {
+            host.kept_logs.keep(&dir, None, wall_ms().cast_signed());
+            remove_if_stray(pods, &uid, &dir);
         }
     }
     host.kubelet_dirs.prune_log_links(None);
@@ -124,6 +121,19 @@ pub fn remove_strays(host: &PodHost, pods: &Pods) {
         Ok(freed) => tracing::info!(?freed, "network of pods that are gone was freed"),
         Err(error) => tracing::warn!(error = chain(&error), "the pod network could not be reconciled"),
     }
+}
+
+/// The log directories of pods, which are named `NAMESPACE_NAME_UID`. An administrator may have linked their parent to
+/// a directory that also has the logs of other programs.
+pub(crate) fn pod_log_dirs(paths: &Paths) -> Vec<(Uid, PathBuf)> {
+    let entries = std::fs::read_dir(paths.logs()).into_iter().flatten().flatten();
+    let dirs = entries.filter(|entry| entry.file_type().is_ok_and(|kind| kind.is_dir()));
+    dirs.filter_map(|dir| Some((uid_of_log_dir(dir.file_name().to_str()?)?, dir.path()))).collect()
+}
+
+fn uid_of_log_dir(name: &str) -> Option<Uid> {
+    let (namespace_and_name, uid) = name.rsplit_once('_')?;
+    if namespace_and_name.contains('_') { Uid::parse(uid) } else { None }
 }
 
 fn remove_if_stray(pods: &Pods, uid: &Uid, path: &Path) {
