@@ -37,7 +37,7 @@ pub use options::{NodeOptions, Options, Store};
 pub use places::has_clusters_of_root;
 pub use process::{Daemon, Launch};
 pub(crate) use process::{find, find_daemon, run, start_ticks};
-pub(crate) use remove::{CLAIM_DISKS, attached_claim_disks, unmount};
+pub(crate) use remove::{CLAIM_DISKS, attached_claim_disks, mounts_below, unmount};
 pub use remove::{delete_data, remove, remove_abandoned, remove_all, remove_one};
 pub use site_ports::SitePorts;
 pub(crate) use site_ports::{FORWARDER, forward};

@@ -226,7 +226,7 @@ pub(crate) fn attached_claim_disks(root: &Path) -> Vec<String> {
 }
 
 /// The mount points at or below `roots`, the outer ones first.
-fn mounts_below(roots: &[PathBuf]) -> Vec<PathBuf> {
+pub(crate) fn mounts_below(roots: &[PathBuf]) -> Vec<PathBuf> {
     // The kernel lists paths without links.
     let roots: Vec<PathBuf> = roots.iter().filter_map(|root| root.canonicalize().ok()).collect();
     let mounts = fs::read(mountinfo::OF_PROCESS).unwrap_or_default();

@@ -1,14 +1,16 @@
 //! `uninstall`: removes minipod from this machine: services, pods, network, data and programs.
 
+mod files;
 mod member;
 
 use std::fs;
-use std::io::{ErrorKind, IsTerminal};
+use std::io::IsTerminal;
 use std::path::Path;
 use std::process::Command;
 
 use clap::Args;
 
+use self::files::remove_dir;
 use self::member::Departure;
 use super::join::node_login;
 use super::up::bin_dir;
@@ -17,6 +19,7 @@ use crate::error::CliError;
 use crate::local;
 use crate::members::Absence;
 use crate::services::options::{self, OptionsFile};
+use crate::services::store_dir::StoreDir;
 use crate::services::{self, DATA_DIR, Service};
 use crate::view::text;
 
@@ -85,9 +88,16 @@ pub async fn run(options: &UninstallArgs) -> Result<(), CliError> {
     }
     if !options.keep_data {
         remove_dir(&claim_disks)?;
-        let elsewhere = OptionsFile::read(Service::ApiServer)?.get("MINIPOD_DATA_DIR");
-        if let Some(dir) = elsewhere.filter(|dir| !Path::new(dir).starts_with(DATA_DIR)) {
-            print_note!("the store in {dir} stays, because you chose that directory");
+        let StoreDir(store) = StoreDir::of(&OptionsFile::read(Service::ApiServer)?);
+        if store == Path::new(DATA_DIR).join("store") {
+            // The store and the cluster's keys go even if they have a disk of their own.
+            remove_dir(&store)?;
+        } else if !store.starts_with(DATA_DIR) {
+            print_note!("the store in {} stays, because you chose that directory", store.display());
+        }
+        let snapshots = OptionsFile::read(Service::ApiServer)?.get("MINIPOD_SNAPSHOT_DIR");
+        if let Some(dir) = snapshots.filter(|dir| !Path::new(dir).starts_with(DATA_DIR)) {
+            print_note!("the snapshots in {dir} stay, with the cluster's keys, because you chose that directory");
         }
         [DATA_DIR, options::DIR].into_iter().try_for_each(|dir| remove_dir(Path::new(dir)))?;
     }
@@ -131,16 +141,6 @@ fn ask(options: &UninstallArgs, departure: &Departure) -> Result<(), CliError> {
         return Err(CliError::usage("nothing was removed, because minictl cannot ask you", "add --yes"));
     }
     if confirm("Go on? [y/N]") { Ok(()) } else { Err(CliError::usage("nothing was removed", "answer y to go on")) }
-}
-
-fn remove_dir(dir: &Path) -> Result<(), CliError> {
-    match fs::remove_dir_all(dir) {
-        // A directory that is a mount point (`ResourceBusy`) is emptied, but stays.
-        Err(error) if !matches!(error.kind(), ErrorKind::NotFound | ErrorKind::ResourceBusy) => {
-            Err(CliError::file("remove", dir)(error))
-        }
-        _ => Ok(()),
-    }
 }
 
 /// Removes the programs in the way that fits their installation: with dpkg, or by the file list of the release archive.
