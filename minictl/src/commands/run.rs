@@ -14,7 +14,7 @@ use crate::console::{print, print_bytes, print_object, print_stderr};
 use crate::containers::streams::{self, AttachOptions};
 use crate::containers::terminal::EndSignals;
 use crate::error::CliError;
-use crate::{objects, waiting};
+use crate::{objects, operations, waiting};
 
 #[derive(Debug, Args)]
 pub struct RunArgs {
@@ -103,7 +103,8 @@ pub async fn run(connection: &Connection, options: &RunArgs) -> Result<(), CliEr
         code = signals.next() => Err(CliError::Exit(code)),
     };
     if options.rm {
-        connection.client.delete::<Pod>(&connection.namespace, &options.name, &Default::default()).await?;
+        // Another pod may have taken the name during a long session.
+        operations::delete(connection, Kind::Pod, created.meta()).await?;
         if !options.quiet {
             print_stderr!("pod {:?} deleted", options.name);
         }

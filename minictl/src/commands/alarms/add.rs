@@ -11,12 +11,12 @@ use minipod_proto::data_kinds::{SECRETS_NAMESPACE, new_object};
 use minipod_proto::v1::{AlarmTestRequest, Node, Object, Secret};
 use minipod_proto::{Kind, Resource, names};
 
-use super::{HOW_TO_ADD, scope, secret_name, targets, test};
+use super::{HOW_TO_ADD, find_secret, has_foreign_keys, is_own_key, scope, secret_name, targets, test};
 use crate::args;
 use crate::connection::Connection;
 use crate::console::{print, print_note};
 use crate::error::CliError;
-use crate::operations::{self, named};
+use crate::operations::named;
 
 /// The largest file with a URL, a token or certificates.
 const MAX_FILE_BYTES: u64 = 512 << 10;
@@ -203,6 +203,11 @@ pub(super) async fn run(connection: &Connection, options: &AddAlarmArgs) -> Resu
     let mut spec = options.spec(url)?;
     let all = targets(connection).await?;
     let before = all.iter().find(|target| target.metadata.name == *name);
+    let stored = find_secret(connection, &spec.secret_name).await?;
+    if let Some(stored) = &stored {
+        check_secret_is_own(stored, before, &all)?;
+    }
+
     spec.cluster_name = match &options.cluster_name {
         Some(wanted) => wanted.clone(),
         None => default_cluster_name(connection, before.or(all.first())).await?,
@@ -217,8 +222,6 @@ pub(super) async fn run(connection: &Connection, options: &AddAlarmArgs) -> Resu
     let answer = if options.no_test { None } else { Some(test(connection, &request).await?) };
 
     let secret_meta = named(SECRETS_NAMESPACE, &spec.secret_name);
-    let stored = operations::find(connection, Kind::Secret, &secret_meta).await?;
-    let stored = stored.and_then(|object| Secret::try_from(object).ok());
     let has_same_url =
         stored.as_ref().and_then(|stored| stored.data.get(URL_KEY)).is_some_and(|old| *old == url.as_bytes());
     if before.is_some_and(|old| !has_same_url || old.spec.format != spec.format) {
@@ -227,7 +230,8 @@ pub(super) async fn run(connection: &Connection, options: &AddAlarmArgs) -> Resu
     }
     let has_secret = stored.is_some();
     let mut new = stored.unwrap_or_else(|| Secret { metadata: Some(secret_meta), ..Secret::default() });
-    new.data = secret.into_iter().map(|(key, value)| (key, value.into())).collect();
+    new.data.retain(|key, _| !is_own_key(key));
+    new.data.extend(secret.into_iter().map(|(key, value)| (key, value.into())));
     write(connection, new.into(), has_secret, false).await?;
     write(connection, object, before.is_some(), false).await?;
 
@@ -242,6 +246,22 @@ pub(super) async fn run(connection: &Connection, options: &AddAlarmArgs) -> Resu
         );
     }
     Ok(())
+}
+
+/// Refuses to overwrite a Secret that merely has the right name. It must be the Secret of the target that is being
+/// replaced, or a leftover of an earlier `add`.
+fn check_secret_is_own(secret: &Secret, replaced: Option<&AlarmTarget>, all: &[AlarmTarget]) -> Result<(), CliError> {
+    let name = secret.name();
+    let is_in_use = all.iter().any(|target| target.spec.secret_name == name);
+    let is_leftover = !is_in_use && secret.data.contains_key(URL_KEY) && !has_foreign_keys(secret);
+    if is_leftover || replaced.is_some_and(|target| target.spec.secret_name == name) {
+        return Ok(());
+    }
+
+    Err(CliError::failed(
+        format!("the Secret {SECRETS_NAMESPACE}/{name} exists and does not belong to this target; nothing was changed"),
+        "choose another name for the target",
+    ))
 }
 
 #[cfg(test)]

@@ -4,10 +4,12 @@ mod add;
 
 use clap::Subcommand;
 use minipod_client::{ClientError, Query};
-use minipod_proto::Kind;
-use minipod_proto::alarms::{AlarmFormat, AlarmTarget, DEFAULT_HEARTBEAT_SECONDS, MinSeverity};
+use minipod_proto::alarms::{
+    AlarmFormat, AlarmTarget, CA_KEY, DEFAULT_HEARTBEAT_SECONDS, MinSeverity, TOKEN_KEY, URL_KEY,
+};
 use minipod_proto::data_kinds::SECRETS_NAMESPACE;
-use minipod_proto::v1::{AlarmTestRequest, Time};
+use minipod_proto::v1::{AlarmTestRequest, Secret, Time};
+use minipod_proto::{Kind, Resource};
 
 use crate::connection::Connection;
 use crate::console::{print, print_table_or, print_warning};
@@ -52,6 +54,20 @@ pub async fn run(connection: &Connection, command: &AlarmsCommand) -> Result<(),
 /// The name of the Secret that `add` writes.
 fn secret_name(target: &str) -> String {
     format!("alarm-{target}")
+}
+
+async fn find_secret(connection: &Connection, name: &str) -> Result<Option<Secret>, ClientError> {
+    let found = operations::find(connection, Kind::Secret, &named(SECRETS_NAMESPACE, name)).await?;
+    Ok(found.and_then(|object| Secret::try_from(object).ok()))
+}
+
+/// Whether `add` writes this key of a Secret.
+fn is_own_key(key: &str) -> bool {
+    [URL_KEY, TOKEN_KEY, CA_KEY].contains(&key)
+}
+
+fn has_foreign_keys(secret: &Secret) -> bool {
+    secret.data.keys().any(|key| !is_own_key(key))
 }
 
 fn explain_old_server(error: ClientError) -> CliError {
@@ -164,13 +180,21 @@ fn state(target: &AlarmTarget, now: Time) -> String {
 async fn remove(connection: &Connection, name: &str) -> Result<(), CliError> {
     let all = targets(connection).await?;
     let target = find(&all, name)?;
-    operations::delete(connection, Kind::AlarmTarget, &target.metadata).await?;
     let secret = &target.spec.secret_name;
-    let secret_meta = named(SECRETS_NAMESPACE, secret);
-    if *secret == secret_name(name) && all.iter().filter(|other| other.spec.secret_name == *secret).count() == 1 {
-        operations::delete(connection, Kind::Secret, &secret_meta).await?;
-    } else if let Ok(Some(_)) = operations::find(connection, Kind::Secret, &secret_meta).await {
-        return print(&format!("alarmtarget/{name} deleted; the Secret {SECRETS_NAMESPACE}/{secret} stays\n"));
+    let is_shared = all.iter().filter(|other| other.spec.secret_name == *secret).count() > 1;
+    let may_be_own = *secret == secret_name(name) && !is_shared;
+
+    let stored = match find_secret(connection, secret).await {
+        Err(error) if may_be_own => return Err(error.into()),
+        found => found.unwrap_or_default(),
+    };
+    operations::delete(connection, Kind::AlarmTarget, &target.metadata).await?;
+
+    if let Some(stored) = stored {
+        if !may_be_own || has_foreign_keys(&stored) {
+            return print(&format!("alarmtarget/{name} deleted; the Secret {SECRETS_NAMESPACE}/{secret} stays\n"));
+        }
+        operations::delete(connection, Kind::Secret, stored.meta()).await?;
     }
     print(&format!("alarmtarget/{name} deleted\n"))
 }
