@@ -3,6 +3,7 @@
 use std::os::unix::fs::PermissionsExt;
 use std::time::Duration;
 
+use minipod_api_types::Service;
 use minipod_client::fake::Fake;
 use minipod_cluster_images::{ClusterImage, ImageVersion};
 use minipod_proto::v1::Object;
@@ -110,6 +111,11 @@ async fn up_keeps_the_order_changes_only_its_own_and_down_keeps_the_data() {
     );
     ok(&compose(&fake, &dir, "down").await);
     assert!(!has(&fake, Kind::Deployment, "cache") && has(&fake, Kind::PersistentVolumeClaim, "data"));
+    let kept = compose(&fake, &dir, "down -v").await;
+    assert!(kept.stderr.contains("minictl delete persistentvolumeclaim/data -n shop"), "{}", kept.stderr);
+    assert!(has(&fake, Kind::PersistentVolumeClaim, "data"), "the file no longer declares it");
+
+    file(dir.path(), "compose.yaml", SHOP);
     ok(&compose(&fake, &dir, "down -v").await);
     assert!(!has(&fake, Kind::PersistentVolumeClaim, "data") && has(&fake, Kind::ConfigMap, "other"));
     assert!(fake.stored(Kind::Namespace, "shop").is_some());
@@ -166,7 +172,7 @@ async fn a_built_image_is_pinned_and_loaded_only_if_the_cluster_lacks_it() {
     });
     fake.put(image.to_object());
     let script = |id: &str| {
-        let inspected = json!([{"Id": id, "RepoTags": ["app:latest"]}]);
+        let inspected = json!([{"Id": id, "RepoTags": ["app:latest"], "Config": {"Volumes": {"/rows": {}}}}]);
         format!("#!/bin/sh\necho \"engine $1\" >&2\ncase $1 in image) echo '{inspected}';; save) exit 1;; esac\n")
     };
     let engine = file(dir.path(), "engine", &script(&id));
@@ -174,6 +180,7 @@ async fn a_built_image_is_pinned_and_loaded_only_if_the_cluster_lacks_it() {
     let words = format!("up --build --engine {engine}");
     let (built, ()) = tokio::join!(compose(&fake, &dir, &words), make_ready(&fake, "web", 1));
     assert!(built.code == Some(0) && built.stderr.contains("engine build"), "{}", built.stderr);
+    assert!(built.stderr.contains("warning: service web: its image has VOLUME /rows"), "{}", built.stderr);
     assert_eq!(deployment(&fake, "web")["spec"]["template"]["spec"]["containers"][0]["image"], format!("app@{id}"));
 
     file(dir.path(), "engine", &script(&id.replace('1', "2")));
@@ -204,4 +211,103 @@ async fn config_needs_no_cluster_and_apply_points_to_up() {
     let applied =
         minictl(&fake().await, &["apply", "-f", &dir.path().join("compose.yaml").display().to_string()]).await;
     assert!(applied.code == Some(1) && applied.stderr.contains("minictl compose up"), "{}", applied.stderr);
+}
+
+const WITH_BACKUP: &str = "name: shop
+services:
+  db: {image: db, volumes: ['data:/data'], environment: {PASSWORD: '${PASSWORD:?}'}}
+volumes: {data: {}}
+x-minipod: {backup: {destination: nas, schedule: '0 3 * * *'}}
+";
+
+#[track_caller]
+fn fails_with(ran: &Ran, part: &str) {
+    assert!(ran.code == Some(1) && ran.stderr.contains(part), "want {part:?}: {}{}", ran.stdout, ran.stderr);
+}
+
+async fn start_db(fake: &Fake, dir: &TempDir) {
+    let (started, ()) = tokio::join!(compose(fake, dir, "up"), make_ready(fake, "db", 1));
+    ok(&started);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn down_spares_other_files_and_keeps_the_schedule_while_data_stays() {
+    let fake = fake().await;
+    let dir = project(WITH_BACKUP);
+    start_db(&fake, &dir).await;
+
+    let other = project("name: shop\nservices: {tests: {image: a}}");
+    let revision = fake.revision();
+    let spared = compose(&fake, &other, "down -v").await;
+    assert!(spared.code == Some(0) && spared.stderr.contains("--remove-orphans"), "{}", spared.stderr);
+    assert_eq!(fake.revision(), revision);
+
+    ok(&compose(&fake, &other, "down -v --remove-orphans").await);
+    assert!(!has(&fake, Kind::Deployment, "db") && !has(&fake, Kind::Secret, "db-env"));
+    assert!(has(&fake, Kind::PersistentVolumeClaim, "data") && has(&fake, Kind::BackupPlan, "compose"));
+
+    put(&fake, "{apiVersion: v1, kind: PersistentVolumeClaim, metadata: {name: external, namespace: shop}}");
+    ok(&compose(&fake, &dir, "down -v").await);
+    assert!(!has(&fake, Kind::PersistentVolumeClaim, "data") && has(&fake, Kind::BackupPlan, "compose"));
+
+    fake.remove(Kind::PersistentVolumeClaim, "shop/external");
+    ok(&compose(&fake, &dir, "down -v").await);
+    assert!(!has(&fake, Kind::BackupPlan, "compose") && fake.stored(Kind::Namespace, "shop").is_some());
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn down_works_with_broken_or_missing_files_but_guesses_no_volume() {
+    let fake = fake().await;
+    let dir = project(WITH_BACKUP);
+    start_db(&fake, &dir).await;
+
+    let revision = fake.revision();
+    file(dir.path(), ".env", "");
+    fails_with(&compose(&fake, &dir, "down -v").await, "PASSWORD");
+    fails_with(&compose(&fake, &project("name: shop${STAGE:?}\nservices: {db: {image: a}}"), "down").await, "STAGE");
+    fails_with(&minictl(&fake, &["compose", "-p", "shop", "-f", "typo.yaml", "down"]).await, "typo.yaml");
+    assert_eq!(fake.revision(), revision);
+
+    ok(&compose(&fake, &dir, "down").await);
+    assert!(!has(&fake, Kind::Deployment, "db"));
+
+    start_db(&fake, &project(&WITH_BACKUP.replace("['data", "['./photos:/photos', 'data"))).await;
+    let empty = tempfile::tempdir().expect("a directory");
+    let elsewhere = format!("--project-directory={}", empty.path().display());
+    ok(&minictl(&fake, &["compose", &elsewhere, "-p", "shop", "down", "-v"]).await);
+    assert!(!has(&fake, Kind::Deployment, "db") && !has(&fake, Kind::PersistentVolumeClaim, "data"));
+    assert!(has(&fake, Kind::PersistentVolumeClaim, "dir-photos") && has(&fake, Kind::BackupPlan, "compose"));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_new_record_restarts_a_service_only_by_force() {
+    let fake = fake().await;
+    start_db(&fake, &project(WITH_BACKUP)).await;
+
+    for (words, restarts) in [("up", false), ("up --force-recreate", true)] {
+        let moved = compose(&fake, &project(WITH_BACKUP), words).await;
+        assert_eq!(ok(&moved).contains("deployment/db restarted"), restarts, "{}", moved.stdout);
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn ports_close_although_up_fails() {
+    let fake = fake().await;
+    let dir = project(
+        "name: shop\nservices: {web: {image: a, scale: 1, ports: ['81:80', '82:90']}, old: {image: a, ports: [80]}}",
+    );
+    fails_with(&compose(&fake, &dir, "up --wait-timeout=1s").await, "is not ready");
+    assert!(has(&fake, Kind::Service, "old-node-ports"));
+
+    let web = "web: {image: a, scale: 1, ports: ['81:80'], depends_on: [db]}";
+    file(dir.path(), "compose.yaml", &format!("name: shop\nservices: {{{web}, db: {{build: .}}}}"));
+    let refused = compose(&fake, &dir, "up").await;
+    assert!(refused.code == Some(1) && refused.stderr.contains("web-published is still open"), "{}", refused.stderr);
+
+    file(dir.path(), "compose.yaml", &format!("name: shop\nservices: {{{web}, db: {{image: a, scale: 1}}}}"));
+    fails_with(&compose(&fake, &dir, "up --wait-timeout=1s").await, "service db: is not ready");
+
+    let published = fake.stored(Kind::Service, "shop/web-published").expect("a Service");
+    assert_eq!(Vec::from_iter(Service::of(&published).spec.outer_ports()), [81]);
+    assert!(!has(&fake, Kind::Service, "old-node-ports") && has(&fake, Kind::Deployment, "old"));
 }

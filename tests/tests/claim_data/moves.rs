@@ -14,7 +14,7 @@ use super::claims::{
     Keeper, claim, claim_manifest, node_of, options, other_node, standby_class, two_nodes, until_standby_has,
 };
 use super::repository::Destination;
-use super::user::{User, assert_has};
+use super::user::{User, assert_has, both};
 
 const BUDGET: &str = "apiVersion: policy/v1
 kind: PodDisruptionBudget
@@ -49,6 +49,7 @@ async fn claims_follow_their_pods() {
     an_eviction_from_a_cordoned_node_moves_the_claim(&cluster, &web).await;
     a_cancelled_move_stops_no_pod(&cluster, &web).await;
     a_drain_can_leave_the_claims(&cluster, &web).await;
+    host_paths_keep_a_compose_service_on_its_node(&cluster).await;
     admin.ok("check");
     cluster.local.stop().expect("taken down");
 }
@@ -193,6 +194,41 @@ async fn a_cancelled_move_stops_no_pod(cluster: &Cluster, web: &Keeper) {
     tokio::time::sleep(TIME_FOR_A_MOVE).await;
     assert_eq!(web.running(cluster).await.uid(), before.uid());
     assert_eq!(node_of(cluster, "web").await, "node-b");
+}
+
+/// Starts with `node-b` cordoned. The objects of `compose config` have no record of their origin, like those of 0.1.2.
+async fn host_paths_keep_a_compose_service_on_its_node(cluster: &Cluster) {
+    let admin = User::admin(cluster);
+    let directory = tempfile::tempdir().expect("a directory");
+    let keys = "image: minipod.local/busybox, command: sleep 600, init: true, stop_grace_period: 1s";
+    let mounts = format!("volumes: ['{}:/files', 'rows:/rows']", directory.path().display());
+    let file = format!(
+        "services: {{db: {{{keys}, {mounts}}}}}\nvolumes: {{rows: {{x-minipod: {{class: standby, size: 16Mi}}}}}}"
+    );
+    admin.apply(&standby_class("Manual").replace("failover:", "moveOnDrain: 'true', failover:"));
+    admin.apply(&admin.ok(&format!("compose -p default -f - config <<'END'\n{file}\nEND")));
+
+    let selector = "compose.minipod.dev/service=db";
+    admin.until_says(&format!("get pods -l {selector} -o wide"), &["Running", "node-a"]).await;
+    admin.ok("uncordon node-b");
+
+    let reason = "mounts host paths of node node-a";
+    admin.refused("volume move node-paths --to node-b", reason);
+    admin.refused("volume move rows", reason);
+    until_standby_has(cluster, "rows", now_ms()).await;
+    admin.refused("volume promote rows", reason);
+
+    let moves_before = moves(cluster, "").await.len();
+    assert_has(&both(&admin.run(&format!("drain node-a --pod-selector {selector}"))), &[reason, "node/node-a drained"]);
+    tokio::time::sleep(TIME_FOR_A_MOVE).await;
+    assert_eq!(moves(cluster, "").await.len(), moves_before, "moveOnDrain must not apply");
+    assert_eq!(node_of(cluster, "node-paths").await, "node-a");
+
+    admin.ok("uncordon node-a");
+    admin.ok("annotate pvc/node-paths compose.minipod.dev/paths-copied-to=node-b");
+    assert_has(&admin.ok("volume move rows"), &["to node-b, together with node-paths"]);
+    admin.refused("volume move rows", "mounts host paths of node node-b");
+    admin.ok("delete deployment db");
 }
 
 /// The claim's class has `moveOnDrain`, and the other node fits.

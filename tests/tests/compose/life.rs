@@ -105,7 +105,8 @@ async fn a_project_starts_changes_goes_back_and_keeps_its_data() {
     assert_eq!(fetch("http://db:5000/first"), "coffee\n", "the data stays, and is not uploaded again");
 
     shell.output_of(&compose("down --volumes"));
-    assert_eq!([names("pods"), names("pvc")].concat(), "");
+    assert_eq!(names("pods"), "");
+    assert_eq!(names("pvc"), "persistentvolumeclaim/dir-goods\n", "only the mounted directory stays");
     shell.output_of("minictl get namespace shop");
     cluster.local.stop().expect("taken down");
 }
