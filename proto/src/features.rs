@@ -16,6 +16,8 @@ pub const GATEWAY: &str = "Gateway";
 pub const GATEWAY_SERVICE: &str = "GatewayService";
 /// The node's agent can encrypt the packets between nodes, and reports `status.network`.
 pub const ENCRYPTION: &str = "Encryption";
+/// With encryption, the node's agent closes cluster IPs to other machines, see [`crate::cluster_ip_sources`].
+pub const NETWORK_BOUNDARY: &str = "NetworkBoundary";
 /// The node's agent changes `spec.resources` of a running pod. Kubernetes' nodes declare the same name.
 pub const POD_LEVEL_RESIZE: &str = "InPlacePodLevelResourcesVerticalScaling";
 /// The node's agent resizes an init container that is no sidecar. Kubernetes' nodes declare the same name.
@@ -26,3 +28,5 @@ pub const FILL_VOLUMES: &str = "FillVolumes";
 pub const CLUSTER_IMAGES: &str = "ClusterImages";
 /// The node's agent keeps the logs of pods that are gone, see [`crate::kept_logs`].
 pub const KEPT_LOGS: &str = "KeptLogs";
+/// The node's agent compares a volume with its snapshot, and checks and verifies standby copies.
+pub const STANDBY_CHECKS: &str = "StandbyChecks";

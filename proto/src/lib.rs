@@ -38,6 +38,7 @@ pub mod claim_class;
 pub mod claim_data;
 pub mod claim_work;
 pub mod claims;
+pub mod cluster_ip_sources;
 pub mod conditions;
 pub mod container_id;
 pub mod data_kinds;

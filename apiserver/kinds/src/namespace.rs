@@ -2,7 +2,13 @@
 
 use minipod_api_types::dormant::{NAMESPACE_CONTENTS, enforce_finalizers, has_dormant_finalizers};
 use minipod_kube_schema::RuleError;
-use minipod_proto::{Resource, defaults, names, problem::Problem, v1::Namespace};
+use minipod_proto::{
+    Resource,
+    cluster_ip_sources::{self, AllowedSources},
+    defaults, names,
+    problem::Problem,
+    v1::Namespace,
+};
 
 use crate::{
     KindFacts, Subresource, WriteContext,
@@ -73,6 +79,11 @@ impl Strategy for NamespaceStrategy {
         if phase(new) != wanted && old.map(phase) != Some(phase(new)) {
             problems.push(Problem::invalid("status.phase", phase(new), why));
         }
+
+        // An earlier release may have stored an invalid value, which must not block other updates.
+        if old.and_then(source_ranges) != source_ranges(new) {
+            problems.extend(AllowedSources::of(new.meta()).problems);
+        }
         problems
     }
 
@@ -92,6 +103,10 @@ impl Strategy for NamespaceStrategy {
 
 fn finalizers(namespace: &Namespace) -> &[String] {
     namespace.spec.as_ref().map_or(&[], |spec| &spec.finalizers)
+}
+
+fn source_ranges(namespace: &Namespace) -> Option<&String> {
+    namespace.meta().annotations.get(cluster_ip_sources::ANNOTATION)
 }
 
 fn phase(namespace: &Namespace) -> &str {
@@ -118,6 +133,34 @@ mod tests {
         let mut object = manifest::from_request(Kind::Namespace, json).expect("a namespace");
         set_defaults(&mut object, &WriteContext::default());
         object
+    }
+
+    fn with_source_ranges(name: &str, value: &str) -> Object {
+        let json = json!({"metadata": {"name": name, "annotations": {"minipod.dev/cluster-ip-source-ranges": value}}});
+        let mut object = manifest::from_request(Kind::Namespace, json).expect("a namespace");
+        set_defaults(&mut object, &WriteContext::default());
+        object
+    }
+
+    #[test]
+    fn changed_source_ranges_of_cluster_ips_must_be_valid() {
+        for (name, stored, sent, want) in [
+            ("kube-system", "", "192.168.1.0/24, 10.8.0.5,0.0.0.0/0", ""),
+            ("kube-system", "lan", "", ""),
+            ("kube-system", "lan", "lan", ""),
+            ("other", "", "lan", ""),
+            ("kube-system", "", "10.8.0.5,lan", "want IPv4 ranges"),
+            ("kube-system", "", "fd00::/8", "want IPv4 ranges"),
+            ("kube-system", "", "10.0.0.0/33", "want IPv4 ranges"),
+            ("kube-system", "", "192.168.1.0/2", "want 192.0.0.0/2 for the whole range"),
+        ] {
+            let old = with_source_ranges(name, stored);
+            let new = with_source_ranges(name, sent);
+
+            let error = validate(Some(&old), &new, Subresource::None).err();
+            let found = error.map(|error| error.to_string()).unwrap_or_default();
+            assert!(found.contains(want) && found.is_empty() == want.is_empty(), "{name} {sent}: {found}");
+        }
     }
 
     #[test]

@@ -16,7 +16,8 @@ use minipod_controllers::network;
 use minipod_decisions::exposure;
 use minipod_proto::{
     Kind,
-    v1::{Node, ReservedAddresses, ServiceRoute},
+    cluster_ip_sources::{self, AllowedSources},
+    v1::{ClusterIpSources, Node, ReservedAddresses, ServiceRoute},
 };
 use tokio::sync::watch;
 
@@ -48,7 +49,11 @@ pub async fn run(registry: Arc<Registry>, members: Members, tables: watch::Sende
         let start = Instant::now();
         let has_new_rows = services.follow(cache, changes).await;
         range = registry.settings.get().services;
-        let mut reserved = ReservedAddresses { service_cidr: range.to_string(), ..Default::default() };
+        let mut reserved = ReservedAddresses {
+            service_cidr: range.to_string(),
+            cluster_ip_sources: Some(allowed_sources(cache)),
+            ..Default::default()
+        };
         if !services.exposed.is_empty() {
             reserved.servers = servers.get(cache).await;
             reserved.of_nodes = services.addresses.of_both.iter().cloned().collect();
@@ -60,6 +65,16 @@ pub async fn run(registry: Arc<Registry>, members: Members, tables: watch::Sende
         // The pause is at least as long as the work, so the task takes at most half of a core.
         tokio::time::sleep(start.elapsed().max(SETTLE)).await;
     }
+}
+
+/// The source ranges that an administrator has allowed for cluster IPs.
+fn allowed_sources(cache: &Cache) -> ClusterIpSources {
+    let Some(namespace) = cache.get(Kind::Namespace, cluster_ip_sources::NAMESPACE) else {
+        return ClusterIpSources::default();
+    };
+
+    let allowed = AllowedSources::of(namespace.object.peek().meta());
+    ClusterIpSources { ranges: allowed.ranges.iter().map(ToString::to_string).collect() }
 }
 
 /// The rows, and the indexes with which they follow the cache.

@@ -12,6 +12,7 @@ use nix::errno::Errno;
 use nix::sys::socket::{AddressFamily, MsgFlags, NetlinkAddr, SockFlag, SockProtocol, SockType, bind, recv, socket};
 use tokio::io::unix::AsyncFd;
 
+use super::encryption::ip_rules;
 use super::links::{ROUTE_PROTOCOL, moving_address};
 use super::netlink::messages;
 use super::network::is_veth_name;
@@ -87,13 +88,14 @@ fn receive(socket: &OwnedFd, datagram: &mut [u8]) -> nix::Result<usize> {
 }
 
 /// Whether a change may concern the routes to other nodes. Three frequent kinds of changes are irrelevant: changes of
-/// pods' links, renewals of moving addresses, and new routes that the agent itself has made.
+/// pods' links, renewals of moving addresses, and new routes and rules that the agent itself has made.
 fn concerns_routes(message: &RouteNetlinkMessage) -> bool {
     let is_ours = |route: &RouteMessage| route.header.protocol == ROUTE_PROTOCOL;
     match message {
         RouteNetlinkMessage::NewLink(link) | RouteNetlinkMessage::DelLink(link) => !is_bridge_port(link),
         RouteNetlinkMessage::NewAddress(address) => moving_address(address).is_none(),
         RouteNetlinkMessage::NewRoute(route) => !is_ours(route),
+        RouteNetlinkMessage::NewRule(_) => ip_rules::is_competing_rule(message),
         RouteNetlinkMessage::DelRoute(_) | RouteNetlinkMessage::DelAddress(_) | RouteNetlinkMessage::DelRule(_) => true,
         _ => false,
     }
@@ -107,4 +109,20 @@ fn is_bridge_port(link: &LinkMessage) -> bool {
         LinkAttribute::IfName(name) => is_veth_name(name),
         _ => false,
     })
+}
+
+#[cfg(test)]
+mod tests {
+    use netlink_packet_route::rule::{RuleAttribute, RuleMessage};
+
+    use super::*;
+
+    #[test]
+    fn a_new_routing_rule_wakes_the_agent_unless_an_agent_has_made_it() {
+        for (table, want) in [(51_820, true), (254, true), (u32::from_be_bytes(*b"mp00"), false)] {
+            let mut rule = RuleMessage::default();
+            rule.attributes.push(RuleAttribute::Table(table));
+            assert_eq!(concerns_routes(&RouteNetlinkMessage::NewRule(rule)), want, "table {table}");
+        }
+    }
 }

@@ -56,6 +56,7 @@ mod routes;
 mod services;
 pub mod sleep;
 mod sysctls;
+mod uplink;
 
 pub use changes::Changes;
 pub use cidr::{Cidr, mac_of};
@@ -70,6 +71,7 @@ pub use ports::{PortMapping, Protocol};
 pub use reachability::Reachability;
 pub use routes::{NodeRoute, Tunnel};
 pub use services::{Reserved, ServiceChanges, ServiceHealth, ServiceRules, WaitingPort, WaitingPorts};
+pub use uplink::source_without_vpn;
 
 #[cfg(test)]
 mod tests;

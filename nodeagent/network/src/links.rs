@@ -214,6 +214,14 @@ pub(super) fn look_up_route(ip: impl Into<IpAddr>) -> RouteNetlinkMessage {
     })
 }
 
+/// Asks how the kernel would send a packet from one of the machine's addresses to `ip`.
+pub(super) fn look_up_route_from(source: Ipv4Addr, ip: Ipv4Addr) -> RouteNetlinkMessage {
+    let mut message = route_to(Some(Cidr::around(ip, 32)));
+    message.header.source_prefix_length = 32;
+    message.attributes.push(RouteAttribute::Source(RouteAddress::Inet(source)));
+    RouteNetlinkMessage::GetRoute(message)
+}
+
 /// Asks for all IPv4 routes.
 pub(super) fn all_routes() -> RouteNetlinkMessage {
     RouteNetlinkMessage::GetRoute(route_to(None))
@@ -270,6 +278,12 @@ pub(super) struct Link {
 }
 
 impl Link {
+    /// Whether this is the bridge of any agent. A bridge keeps the MAC address of its first pod CIDR, so only the fixed
+    /// bytes count.
+    pub(super) fn is_pod_bridge(&self) -> bool {
+        self.is_bridge && self.mac.starts_with(&crate::mac_of(Ipv4Addr::UNSPECIFIED)[..2])
+    }
+
     /// Reads a netlink answer. `None` if it is not a link.
     pub(super) fn of(message: RouteNetlinkMessage) -> Option<Self> {
         let RouteNetlinkMessage::NewLink(message) = message else { return None };
@@ -300,7 +314,8 @@ fn port(info: &LinkInfo) -> Option<u16> {
     options.iter().find_map(|attribute| if let InfoVxlan::Port(port) = attribute { Some(*port) } else { None })
 }
 
-fn route_to(destination: Option<Cidr>) -> RouteMessage {
+/// A route that has only its destination.
+pub(super) fn route_to(destination: Option<Cidr>) -> RouteMessage {
     let mut message = RouteMessage::default();
     message.header.address_family = AddressFamily::Inet;
     if let Some(cidr) = destination {

@@ -164,6 +164,8 @@ struct State {
     node_rules: NodeRules,
     /// The range of the cluster IPs, from the last [`Network::set_service_cidr`].
     service_cidr: Option<Cidr>,
+    /// The value of the last [`Network::set_cluster_ip_sources`].
+    cluster_ip_sources: Option<Vec<Cidr>>,
     /// Detached pods whose veth may still exist, by uid, each with the time of its detach.
     detached: BTreeMap<String, Instant>,
     /// The result of the last attempt to set up forwarding and the packet rules.
@@ -193,6 +195,7 @@ impl Network {
             api: config.api,
             node_rules: NodeRules::default(),
             service_cidr: None,
+            cluster_ip_sources: None,
             detached: BTreeMap::new(),
             rules_outcome: Ok(()),
             closed: false,

@@ -49,7 +49,7 @@ pub(crate) enum NextHop {
     Neighbour(Ipv4Addr),
     /// The VXLAN tunnel. `to` and `from` are the nodes' addresses in the outer packet.
     Tunnel { link: u32, source: Ipv4Addr, to: Ipv4Addr, from: Option<Ipv4Addr> },
-    /// The WireGuard device.
+    /// The WireGuard device, or the bridge.
     Device { link: u32, source: Ipv4Addr },
     /// The kernel drops the packets, and tells their sender. Such a route has no link with which it could vanish.
     Unreachable,

@@ -20,7 +20,7 @@ use minipod_podshim::program::Program;
 use minipod_proto::conditions::of_other_cluster;
 use minipod_proto::features::{
     CLAIM_DIRECTORIES, CLAIM_WORK, CLUSTER_IMAGES, ENCRYPTION, FILL_VOLUMES, GATEWAY, GATEWAY_SERVICE, HELPERS,
-    INIT_CONTAINER_RESIZE, INSPECTION, KEPT_LOGS, PERSISTENT_VOLUMES, POD_LEVEL_RESIZE,
+    INIT_CONTAINER_RESIZE, INSPECTION, KEPT_LOGS, PERSISTENT_VOLUMES, POD_LEVEL_RESIZE, STANDBY_CHECKS,
 };
 use tokio::sync::watch;
 
@@ -472,9 +472,10 @@ fn node_settings(config: &Config, mut features: Vec<String>) -> NodeSettings {
     features.extend(
         always
             .into_iter()
-            .chain([POD_LEVEL_RESIZE, INIT_CONTAINER_RESIZE, ENCRYPTION, CLUSTER_IMAGES, FILL_VOLUMES])
+            .chain([POD_LEVEL_RESIZE, INIT_CONTAINER_RESIZE, ENCRYPTION, CLUSTER_IMAGES, FILL_VOLUMES, STANDBY_CHECKS])
             .map(str::to_owned),
     );
+    features.push(minipod_proto::features::NETWORK_BOUNDARY.to_owned());
     features.extend((config.kept_logs_time_ms > 0).then(|| KEPT_LOGS.to_owned()));
     NodeSettings {
         labels: config.labels.clone(),

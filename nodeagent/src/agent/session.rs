@@ -53,6 +53,10 @@ impl SessionHandler for Agent {
         }
         let ranges = Ranges::parse(&answer.pod_cidr, &answer.cluster_cidr).map_err(|error| error.to_string())?;
         self.host.network.use_ranges(ranges).await?;
+        // A new node learns only now that it encrypts. It must give up a VPN's address before it gets pods.
+        if self.host.node.is_ip_of_other_stage() {
+            self.host.node.refresh_ip(Some(server));
+        }
         if let Some(stored) = answer.node.as_ref().and_then(Node::network) {
             self.host.network.use_nat(stored.is_behind_nat, stored.seen_address.parse().ok()).await;
         }

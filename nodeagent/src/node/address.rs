@@ -6,19 +6,35 @@ use std::net::{IpAddr, Ipv4Addr, SocketAddr, ToSocketAddrs};
 use minipod_component_base::ip;
 use minipod_proto::encryption::MAX_ADDRESSES;
 
+use crate::net::source_without_vpn;
+
+/// An address that is reserved for documentation (RFC 5737), so only a default route leads to it.
+const BEYOND_DEFAULT_ROUTE: Ipv4Addr = Ipv4Addr::new(192, 0, 2, 1);
+
 /// The node's address, for a node that calls the API server at the URL `server`.
 ///
 /// # Errors
 /// When the server's name cannot be resolved, or there is no route.
 pub fn address_towards(server: &str) -> io::Result<IpAddr> {
-    addresses_towards(server).map(|(node_ip, _)| node_ip)
+    addresses_towards(server, false).map(|(node_ip, _)| node_ip)
 }
 
 /// As [`address_towards`]. Also returns the source addresses of the routes to all addresses of the server.
-pub(super) fn addresses_towards(server: &str) -> io::Result<(IpAddr, Vec<IpAddr>)> {
-    let targets = host_and_port(server).to_socket_addrs()?;
-    let sources: Vec<IpAddr> = targets.filter_map(|target| ip::address_towards(target.ip())).collect();
-    Ok((choose(&sources, &ip::default_addresses()).ok_or(io::ErrorKind::NetworkUnreachable)?, sources))
+///
+/// With `ignores_vpn`, the node's address is not that of a full-tunnel VPN. Only an encrypted node can afford this:
+/// unencrypted packets from other nodes may have no way to it but the VPN.
+pub(super) fn addresses_towards(server: &str, ignores_vpn: bool) -> io::Result<(IpAddr, Vec<IpAddr>)> {
+    let targets: Vec<IpAddr> = host_and_port(server).to_socket_addrs()?.map(|target| target.ip()).collect();
+    let sources: Vec<IpAddr> = targets.iter().copied().filter_map(ip::address_towards).collect();
+    let mut node_ip = choose(&sources, &ip::default_addresses()).ok_or(io::ErrorKind::NetworkUnreachable)?;
+
+    if ignores_vpn {
+        let mut candidates = targets.into_iter().chain([BEYOND_DEFAULT_ROUTE.into()]);
+        if let Some(IpAddr::V4(target)) = candidates.find(|target| ip::address_towards(*target) == Some(node_ip)) {
+            node_ip = source_without_vpn(target).map_or(node_ip, IpAddr::V4);
+        }
+    }
+    Ok((node_ip, sources))
 }
 
 /// Chooses among the source addresses of the routes to the server, and then those of the default routes. IPv4 comes
@@ -83,6 +99,31 @@ mod tests {
             let chosen = choose(&list(towards_server), &list(defaults));
             assert_eq!(chosen, want.parse().ok(), "{towards_server} and {defaults}");
         }
+    }
+
+    /// Runs in a network namespace that ends with its thread. Needs root.
+    #[test]
+    fn only_an_encrypted_node_ignores_the_address_of_a_full_tunnel() {
+        const MACHINE: &str = "ip link set lo up; ip link add eth0 up type veth peer name vpn; ip link set vpn up
+            ip address add 192.168.1.5/24 dev eth0; ip route add default via 192.168.1.1
+            ip address add 10.8.0.2/24 dev vpn; ip route add default dev vpn table 51820
+            ip rule add not fwmark 51820 table 51820; ip rule add table main suppress_prefixlength 0";
+
+        let node = std::thread::spawn(|| {
+            nix::sched::unshare(nix::sched::CloneFlags::CLONE_NEWNET).expect("a network namespace");
+            assert!(std::process::Command::new("sh").args(["-ec", MACHINE]).status().expect("a shell").success());
+
+            for (server, ignores_vpn, want) in [
+                ("198.18.0.1:6443", true, "192.168.1.5"),
+                ("127.0.0.1:6443", true, "192.168.1.5"),
+                ("10.8.0.1:6443", true, "10.8.0.2"),
+                ("198.18.0.1:6443", false, "10.8.0.2"),
+            ] {
+                let (node_ip, _) = addresses_towards(server, ignores_vpn).expect("an address");
+                assert_eq!(node_ip.to_string(), want, "{server} {ignores_vpn}");
+            }
+        });
+        node.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic));
     }
 
     #[test]

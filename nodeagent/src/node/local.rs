@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv4Addr};
 use std::path::PathBuf;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
 
 use minipod_client::Servers;
@@ -24,6 +25,7 @@ use crate::api::cluster::Membership;
 use crate::api::outbox::Outbox;
 use crate::clock::{boot_ms, wall_ms};
 use crate::image::ImageStore;
+use crate::net::encryption::{Stage, saved_stage};
 
 /// Shortest time between two regular measurements of the node.
 const MEASURE_EVERY_MS: u64 = 10_000;
@@ -51,22 +53,22 @@ pub struct NodeSettings {
 
 impl NodeSettings {
     /// The node's IP address: `stated_ip` if it is set, or else the source address of the route to the first API server
-    /// that has a route.
+    /// that has a route. An encrypted node ignores a full-tunnel VPN.
     ///
     /// # Errors
     /// When there is no route to any API server.
     pub fn find_ip(&self) -> std::io::Result<IpAddr> {
-        self.find_addresses().map(|(ip, _)| ip)
+        self.find_addresses(saved_stage(&self.data_dir) == Stage::On).map(|(ip, _)| ip)
     }
 
     /// The node's IP address, and the source addresses that the search for it has found.
-    fn find_addresses(&self) -> std::io::Result<(IpAddr, Vec<IpAddr>)> {
+    fn find_addresses(&self, ignores_vpn: bool) -> std::io::Result<(IpAddr, Vec<IpAddr>)> {
         if let Some(stated) = self.stated_ip {
             return Ok((stated, Vec::new()));
         }
         let mut found = Err(std::io::ErrorKind::NotFound.into());
         for server in self.servers.as_slice() {
-            found = addresses_towards(server);
+            found = addresses_towards(server, ignores_vpn);
             if found.is_ok() {
                 break;
             }
@@ -125,6 +127,8 @@ pub struct LocalNode {
     settings: NodeSettings,
     inputs: StatusInputs,
     ip: Mutex<IpAddr>,
+    /// Whether the last search for `ip` has ignored a full-tunnel VPN.
+    ignores_vpn: AtomicBool,
     peer: Mutex<OwnPeer>,
     /// The last measured status, and the time of the measurement on the boot clock.
     last_status: Mutex<Option<(u64, NodeStatus)>>,
@@ -139,7 +143,17 @@ impl LocalNode {
         let mut peer = settings.peer.clone();
         peer.load_key(&settings.data_dir);
         let peer = Mutex::new(peer);
-        Self { name, machine, settings, inputs, ip, peer, last_status: Mutex::default(), findings: Mutex::default() }
+        Self {
+            name,
+            machine,
+            settings,
+            inputs,
+            ip,
+            ignores_vpn: AtomicBool::new(false),
+            peer,
+            last_status: Mutex::default(),
+            findings: Mutex::default(),
+        }
     }
 
     /// This node's IP address.
@@ -151,14 +165,27 @@ impl LocalNode {
     /// Determines this node's IP addresses again. They may have changed, or the agent may have started before the
     /// machine's network. `server` is the URL of the API server at which the node is about to register.
     pub fn refresh_ip(&self, server: Option<&str>) {
-        let found = self.settings.find_addresses().ok().or_else(|| addresses_towards(server?).ok());
-        let Some((ip, sources)) = found else { return };
+        let ignores_vpn = self.is_encrypted();
+        let found = self.settings.find_addresses(ignores_vpn).ok();
+        let Some((ip, sources)) = found.or_else(|| addresses_towards(server?, ignores_vpn).ok()) else { return };
+        self.ignores_vpn.store(ignores_vpn, Ordering::Relaxed);
+
         let before = std::mem::replace(&mut *lock(&self.ip), ip);
         self.inputs.network.set_node_ip(ip);
         if server.is_some() || before != ip {
             let addresses = own_addresses(ip, server, sources);
             lock(&self.peer).addresses = addresses;
         }
+    }
+
+    /// Whether encryption has been turned on or off since the last [`LocalNode::refresh_ip`].
+    #[must_use]
+    pub fn is_ip_of_other_stage(&self) -> bool {
+        self.ignores_vpn.load(Ordering::Relaxed) != self.is_encrypted()
+    }
+
+    fn is_encrypted(&self) -> bool {
+        self.inputs.network.wanted_stage() == Stage::On
     }
 
     /// The Node object to register.
@@ -177,7 +204,7 @@ impl LocalNode {
         }
         // The agent refreshes its address whenever it connects and registers. But an agent on the API server's machine
         // stays connected when the machine's network changes. So an outdated address is also refreshed here.
-        if is_outdated(self.ip(), is_for_others(self.ip()), default_addresses) {
+        if self.is_ip_of_other_stage() || is_outdated(self.ip(), is_for_others(self.ip()), default_addresses) {
             // Without a network, the lookup of the API server's name can take long. The lookup must not delay the
             // heartbeats, so it runs in the background. The next measurement uses the new address.
             let node = Arc::clone(self);

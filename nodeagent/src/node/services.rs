@@ -20,7 +20,7 @@ use super::network::NodeNetwork;
 use super::problems::Part;
 use super::server_addresses::ServerAddresses;
 use super::sleep::NodeSleep;
-use crate::net::{NAMESERVER, Network, Reserved, ServiceChanges, ServiceRules};
+use crate::net::{Cidr, NAMESERVER, Network, Reserved, ServiceChanges, ServiceRules};
 use crate::report::chain;
 
 /// How often the agent checks that the DNS server runs, and on which ports programs of the machine listen.
@@ -78,7 +78,9 @@ impl Known {
             }
         }
         // An API server of version 0.1.1 sends none. Those of a newer server still hold then.
-        if let Some(reserved) = message.reserved_addresses {
+        if let Some(mut reserved) = message.reserved_addresses {
+            // The same holds for the allowed sources, which version 0.1.2 does not send.
+            reserved.cluster_ip_sources = reserved.cluster_ip_sources.or(self.reserved.cluster_ip_sources.take());
             self.reserved = reserved;
         }
         if let Some(zone) = message.zone {
@@ -290,6 +292,11 @@ impl NodeServices {
         changes: ServiceChanges,
         reserved: &ReservedAddresses,
     ) -> Result<(), String> {
+        if let Some(sources) = &reserved.cluster_ip_sources {
+            let ranges: Vec<Cidr> = sources.ranges.iter().filter_map(|range| range.parse().ok()).collect();
+            network.set_cluster_ip_sources(&ranges);
+        }
+
         let mut checked = Ok(());
         if followers.repaired.elapsed() > REPAIR_EVERY {
             followers.repaired = Instant::now();

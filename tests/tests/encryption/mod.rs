@@ -2,6 +2,7 @@
 //! rules and paths. These tests show that the programs work together.
 
 mod anywhere;
+mod boundary;
 mod markers;
 mod switch;
 

@@ -14,7 +14,7 @@ use minipod_tests::netns::Netns;
 use minipod_tests::world::DEVICE;
 use minipod_tests::{kernel, wait};
 
-use super::{MARKER, plain_packets};
+use super::{MARKER, boundary, plain_packets};
 use crate::claim_data::user::{User, assert_has, both};
 
 const PORT: u16 = 8080;
@@ -56,6 +56,11 @@ async fn encryption_goes_on_and_off_under_requests() {
     listen(&cluster, &load).assert_hides(MARKER, &plain_packets(&cluster));
     open.extend(ways.iter().map(Way::open));
     open.iter_mut().for_each(|connection| connection.assert_alive("`network encrypt`"));
+
+    let cluster_ip = admin.ok("get service server -o 'jsonpath={.spec.clusterIP}'");
+    let cluster_ip = SocketAddr::new(cluster_ip.trim().parse().expect("an address"), PORT);
+    boundary::only_allowed_neighbours_reach(&cluster, cluster_ip);
+    boundary::with_vpn_rules(&cluster, || listen(&cluster, &load).assert_hides(MARKER, &plain_packets(&cluster)));
 
     admin.ok("network decrypt");
     load.goes_on();

@@ -14,7 +14,9 @@ use std::time::Duration;
 
 use clap::{Args, Subcommand};
 use minipod_client::{Client, ClientError, Query};
-use minipod_proto::v1::{EncryptionStage, Node};
+use minipod_proto::Resource;
+use minipod_proto::cluster_ip_sources::{self, AllowedSources};
+use minipod_proto::v1::{EncryptionStage, Namespace, Node};
 
 pub use self::own_node::report_paths;
 use self::steps::Wish;
@@ -40,7 +42,10 @@ pub enum NetworkCommand {
         #[arg(long)]
         force: bool,
     },
-    /// Show whether the network is encrypted, and how the nodes reach each other.
+    /// Show whether the network is encrypted, how the nodes reach each other, and who may use cluster IPs.
+    ///
+    /// In an encrypted cluster, only pods and nodes reach cluster IPs. To allow other machines, run `minictl annotate
+    /// namespace kube-system --overwrite minipod.dev/cluster-ip-source-ranges=192.168.1.0/24`.
     Status,
 }
 
@@ -81,7 +86,16 @@ async fn status(client: &Client) -> Result<(), CliError> {
         Err(ClientError::Denied { .. }) => EncryptionStage::Unspecified,
         stage => stage?,
     };
-    print(&network::status::page(stage, &client.list::<Node>(&Query::all()).await?.items))
+    let nodes = client.list::<Node>(&Query::all()).await?.items;
+    print(&network::status::page(stage, &nodes))?;
+
+    let allowed = match client.get::<Namespace>("", cluster_ip_sources::NAMESPACE).await {
+        Ok(namespace) => AllowedSources::of(namespace.meta()),
+        Err(ClientError::NotFound { .. }) => AllowedSources::default(),
+        Err(ClientError::Denied { .. }) => return Ok(()),
+        Err(error) => return Err(error.into()),
+    };
+    print(&network::boundary::lines(stage, &allowed, &nodes))
 }
 
 /// Warns if the nodes send plain packets. The caller's work is done, so a failed call is no error.

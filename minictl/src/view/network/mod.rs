@@ -1,10 +1,12 @@
 //! Turns the nodes' reports on the network between them into sentences with the likely cause and the remedy.
 //!
 //! ```text
+//! boundary who may connect to cluster IPs
 //! paths    the paths between pairs of nodes that are not direct, or do not work
 //! status   the page of `network status`, and the line of `describe node`
 //! ```
 
+pub mod boundary;
 #[cfg(test)]
 pub mod fixture;
 mod paths;

@@ -1,5 +1,6 @@
-//! Keeps the routing rules (ip-rule(8)) that lead into the agent's own tables.
+//! Keeps the routing rules (ip-rule(8)) that lead into the agent's own tables, ahead of those of other programs.
 
+use std::cmp::Reverse;
 use std::net::IpAddr;
 
 use netlink_packet_core::{NLM_F_CREATE, NLM_F_EXCL};
@@ -14,26 +15,35 @@ use crate::requests::{ignore_errno, is_errno, netlink_error};
 use crate::route_table::RouteKey;
 use crate::{Cidr, NetError};
 
+/// The priority of the agent's first rule, unless another program has an earlier rule.
+pub(super) const USUAL_PRIORITY: u32 = 1090;
+/// Only the kernel's rule for the machine's own addresses comes before this priority.
+pub(super) const EARLIEST_PRIORITY: u32 = 1;
+/// The number of consecutive priorities that the agent's rules take.
+pub(super) const PRIORITIES: u32 = 10;
+/// The id of the kernel's table with the machine's own addresses.
+const LOCAL_TABLE: u32 = 255;
+
 /// The ids of an agent's own tables. They come from the name of its bridge, so two agents of a machine share nothing.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct Tables {
     /// The table with the addresses of the other nodes.
     pub(super) nodes: u32,
-    /// The table with the helper addresses.
-    pub(super) helpers: u32,
+    /// The table with the addresses that exist only inside the cluster: pods, cluster IPs and helper addresses.
+    pub(super) internal: u32,
 }
 
 impl Tables {
     pub(super) fn of(bridge: &str) -> Self {
         let hash = Sha256::digest(bridge);
         let nodes = u32::from_be_bytes([b'm', b'p', hash[0], hash[1] & !1]);
-        Self { nodes, helpers: nodes + 1 }
+        Self { nodes, internal: nodes + 1 }
     }
 
     /// The metric of a route into the device, and the worse one of the route that remains when the device is gone. They
     /// equal the ids, so they also mark this agent's routes in the main table.
     pub(super) fn metrics(self) -> [u32; 2] {
-        [self.nodes, self.helpers]
+        [self.nodes, self.internal]
     }
 
     pub(super) fn owns(self, key: &RouteKey) -> bool {
@@ -60,6 +70,14 @@ pub(super) struct IpRule {
 }
 
 impl IpRule {
+    /// Whether this is another program's rule that could take the cluster's packets. The rules of other agents cannot,
+    /// and nor can the lookups in the local table and in that of a VRF, which names no table.
+    fn is_competing(&self) -> bool {
+        let is_of_agent = self.table.to_be_bytes().starts_with(b"mp");
+        let is_of_kernel = self.action == RuleAction::ToTable && [0, LOCAL_TABLE].contains(&self.table);
+        !is_of_agent && !is_of_kernel
+    }
+
     fn message(&self) -> RuleMessage {
         let mut message = RuleMessage::default();
         message.header.family = AddressFamily::Inet;
@@ -103,29 +121,76 @@ impl IpRule {
     }
 }
 
-/// The existing rules of the agent with these tables.
-pub(super) fn read(netlink: &mut Netlink, tables: Tables) -> Result<Vec<IpRule>, NetError> {
+/// Whether a notification is about a new rule that the agent's rules must precede.
+pub(crate) fn is_competing_rule(message: &RouteNetlinkMessage) -> bool {
+    IpRule::parse(message.clone()).is_some_and(|rule| rule.is_competing())
+}
+
+/// The priority at which the agent's rules must begin to precede the competing ones among `all`.
+///
+/// No fixed priority would do: the kernel puts a rule without a priority, as wg-quick adds it, before all others. The
+/// result is rounded, so that the old and the new rules do not interleave while the agent moves them.
+pub(super) fn first_priority(all: &[IpRule]) -> u32 {
+    let earliest = all.iter().filter(|rule| rule.is_competing()).map(|rule| rule.priority).min().unwrap_or(u32::MAX);
+    let rounded = earliest - earliest % PRIORITIES;
+    rounded.saturating_sub(PRIORITIES).clamp(EARLIEST_PRIORITY, USUAL_PRIORITY)
+}
+
+/// The rules of all programs. Empty if the kernel lacks CONFIG_IP_MULTIPLE_TABLES, which a plain network does not need.
+pub(super) fn read_all(netlink: &mut Netlink) -> Result<Vec<IpRule>, NetError> {
     let mut question = RuleMessage::default();
     question.header.family = AddressFamily::Inet;
+
     let all = match netlink.dump(RouteNetlinkMessage::GetRule(question)) {
-        // The kernel lacks CONFIG_IP_MULTIPLE_TABLES, which a plain network does not need.
         Err(error) if is_errno(&error, Errno::EOPNOTSUPP) => Vec::new(),
         answer => answer.map_err(|e| netlink_error("list", "routing rules", e))?,
     };
-    let all = all.into_iter().filter_map(IpRule::parse);
-    Ok(all.filter(|rule| [tables.nodes, tables.helpers].contains(&rule.table)).collect())
+    Ok(all.into_iter().filter_map(IpRule::parse).collect())
+}
+
+/// The existing rules of the agent with these tables.
+pub(super) fn read(netlink: &mut Netlink, tables: Tables) -> Result<Vec<IpRule>, NetError> {
+    let mut rules = read_all(netlink)?;
+    rules.retain(|rule| [tables.nodes, tables.internal].contains(&rule.table));
+    Ok(rules)
 }
 
 /// Adds the missing rules in their order, and then removes the agent's other rules.
 pub(super) fn set(netlink: &mut Netlink, tables: Tables, wanted: &[IpRule]) -> Result<(), NetError> {
-    let existing = read(netlink, tables)?;
+    let mut existing = read(netlink, tables)?;
     for rule in wanted.iter().filter(|rule| !existing.contains(rule)) {
         let added = netlink.call(RouteNetlinkMessage::NewRule(rule.message()), NLM_F_CREATE | NLM_F_EXCL);
         added.map_err(|e| netlink_error("add the routing rule", &rule.priority.to_string(), e))?;
     }
+
+    // A rule goes before the earlier rules that make exceptions to it, and the target of the jumps goes last.
+    existing.sort_by_key(|rule| (rule.action == RuleAction::Nop, Reverse(rule.priority)));
     for rule in existing.iter().filter(|rule| !wanted.contains(rule)) {
         let removed = ignore_errno(netlink.call(RouteNetlinkMessage::DelRule(rule.message()), 0), Errno::ENOENT);
         removed.map_err(|e| netlink_error("remove the routing rule", &rule.priority.to_string(), e))?;
     }
     Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_rules_precede_those_of_other_programs_but_not_those_of_other_agents() {
+        for (priority, table, want) in [
+            (5270, 52, 1090),
+            (1100, 52, 1090),
+            (1099, 52, 1080),
+            (1088, 254, 1070),
+            (12, 52, 1),
+            (0, 52, 1),
+            (0, LOCAL_TABLE, 1090),
+            (1000, 0, 1090),
+            (1070, Tables::of("other").internal, 1090),
+        ] {
+            let rule = IpRule { priority, table, action: RuleAction::ToTable, ..IpRule::default() };
+            assert_eq!(first_priority(&[rule]), want, "table {table} at {priority}");
+        }
+    }
 }

@@ -10,14 +10,16 @@
 //! | `keeper.rs` | the thread that keeps the device's peers and probes the paths |
 //! | `saved.rs` | the node's knowledge of the cluster, on the disk |
 //! | `plan.rs` | decides on the routes and rules of each stage |
+//! | `boundary.rs` | the addresses whose packets use only minipod's interfaces, and the firewall rules for that |
 //! | `ip_rules.rs` | the routing rules that lead into the agent's own tables |
 //! | `packet_rules.rs` | writes the chains for nft |
 //! | `link_settings.rs` | the device's addresses and MTU |
 //! | `setup.rs` | gives the plan to the kernel, and removes everything again |
 //! | `verdict.rs` | says whether other nodes can be reached, and the likely cause if not |
 
+pub(crate) mod boundary;
 pub(crate) mod device;
-mod ip_rules;
+pub(crate) mod ip_rules;
 pub(crate) mod keeper;
 mod key;
 mod link_settings;
@@ -36,5 +38,5 @@ pub(crate) mod verdict;
 
 pub use key::{NodeKey, PublicKey};
 pub use peer::Peer;
-pub use saved::VIEW_FILE;
+pub use saved::{VIEW_FILE, saved_stage};
 pub use stage::{EncryptionReport, Stage};

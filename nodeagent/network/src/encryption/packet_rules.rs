@@ -1,12 +1,13 @@
 //! Writes the chains for nft that encryption needs. They are part of the agent's main table.
 //!
 //! The routes decide that a packet is encrypted, and these chains make the exceptions. So a node without the chains
-//! encrypts more packets, and never fewer. Only packets to the address of a node get a mark.
+//! encrypts more packets, and never fewer. Only packets to the address of a node get a mark for routing.
 
 use std::collections::BTreeSet;
 use std::net::Ipv4Addr;
 
 use super::Stage;
+use super::boundary::Boundary;
 use super::peer::HELPER_RANGE;
 use crate::firewall::set_of;
 use crate::machine_rules::SERVICE_MARK;
@@ -19,11 +20,13 @@ pub(super) const PLAIN_MARK: u32 = 0x1000_0000;
 /// connection has done so.
 pub(super) const DEVICE_MARK: u32 = 0x0200_0000;
 /// A bit of a connection's mark: the connection has come from the device.
-const ARRIVED_MARK: u32 = 0x0400_0000;
+pub(super) const ARRIVED_MARK: u32 = 0x0400_0000;
 
 /// The inputs of the chains.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct EncryptionRules {
+    /// Its firewall rules hold in the stage On. Before that, other nodes may still send unencrypted packets.
+    pub(super) boundary: Option<Boundary>,
     pub(super) stage: Stage,
     pub(super) bridge: String,
     /// The name of the WireGuard device.
@@ -100,9 +103,14 @@ impl EncryptionRules {
             let new = format!("ct status & confirmed == 0 ct original ip daddr {}", api.service.ip());
             (api_call, api_accept) = (format!("{new} {plain}"), format!("{new} accept"));
         }
+
+        let boundary = if *stage == Stage::On { self.boundary.as_ref() } else { None };
+        let ingress = boundary.map(Boundary::ingress_chains).unwrap_or_default();
+        let egress = boundary.map(Boundary::egress_rules).unwrap_or_default();
         format!(
             r#"table ip {table} {{
     set nodes {{ type ipv4_addr; }}
+    {ingress}
     chain wg_arriving {{
         type filter hook prerouting priority raw; policy accept;
         {to_private}
@@ -146,6 +154,7 @@ impl EncryptionRules {
     }}
     chain wg_leaving {{
         type filter hook postrouting priority 110; policy accept;
+        {egress}
         {to_public}
         oifname "{device}" tcp flags syn tcp option maxseg size set rt mtu
         oifname "{device}" ip daddr @nodes ct direction original ct mark set ct mark | {DEVICE_MARK}
@@ -164,7 +173,7 @@ flush set ip {table} nodes
 
 /// The commands that remove the chains, if the table has them. They must be empty.
 pub(super) fn removal(table: &str) -> String {
-    let chains = ["arriving", "prerouting", "output", "choice", "forward", "leaving"]
+    let chains = ["arriving", "boundary", "outside", "unmark", "prerouting", "output", "choice", "forward", "leaving"]
         .map(|name| format!("add chain ip {table} wg_{name}\ndelete chain ip {table} wg_{name}\n"));
     format!("{}add set ip {table} nodes {{ type ipv4_addr; }}\ndelete set ip {table} nodes\n", chains.concat())
 }

@@ -1,16 +1,19 @@
 //! Decides on the routes and rules of a node with encryption. They keep packets secret without nftables and without the
 //! device: each route into the device has an `unreachable` route below it.
 //!
-//! The routes to pods are in the main table. The routes to the nodes' own and moving addresses are in a table of the
-//! agent, which only forwarded packets and those from the pod range use. So ssh, the store and WireGuard itself keep
-//! their ways.
+//! The routes to pods and cluster IPs are in a table of the agent, which comes before those of other programs. The main
+//! table has them too, for the time in which the routing rules are deleted or overtaken.
+//!
+//! The routes to the nodes' own and moving addresses are in a second table, which only forwarded packets and those from
+//! the pod range use. So ssh, the store and WireGuard itself keep their ways.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
-use std::net::{IpAddr, Ipv4Addr};
+use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 
 use netlink_packet_route::rule::RuleAction;
 
-use super::ip_rules::{IpRule, Tables};
+use super::boundary::{Boundary, protected_ranges};
+use super::ip_rules::{IpRule, PRIORITIES, Tables};
 use super::packet_rules::{DEVICE_MARK, EncryptionRules, PLAIN_MARK};
 use super::peer::{HELPER_RANGE, OwnNode, can_be_of_node, carried_addresses};
 use super::saved::ClusterView;
@@ -18,9 +21,6 @@ use super::{Peer, Stage};
 use crate::route_table::{AgentRoute, AgentRoutes, MAIN_TABLE, NextHop, RouteKey};
 use crate::{Cidr, NAMESERVER, NetConfig};
 
-/// The priority of the first routing rule. The rules of Tailscale and of clouds come later.
-const FIRST_PRIORITY: u32 = 1090;
-const LAST_PRIORITY: u32 = FIRST_PRIORITY + 9;
 /// Stands in the packet rules for a missing device. No link has this name.
 const NO_DEVICE: &str = "mpw";
 
@@ -38,6 +38,10 @@ pub(super) struct PlanInputs<'a> {
     pub(super) cluster_cidr: Option<Cidr>,
     pub(super) view: &'a ClusterView,
     pub(super) device: Option<DeviceFacts<'a>>,
+    /// The index of each agent's bridge on this machine, by its name.
+    pub(super) bridges: BTreeMap<String, u32>,
+    /// The priority of the first routing rule.
+    pub(super) first_priority: u32,
     /// The machine's addresses.
     pub(super) addresses: &'a HashMap<Ipv4Addr, Cidr>,
     /// The machine's address into which a router translates the InternalIP (1:1 NAT).
@@ -97,6 +101,43 @@ impl PlanInputs<'_> {
         let called = self.private_address.or(self.addresses.contains_key(&ip).then_some(ip));
         called.filter(|_| !is_shared && can_be_of_node(ip, self.config.pod_cidr, self.cluster_cidr))
     }
+
+    /// The networks and addresses that are known to belong to machines, wherever they are.
+    fn machine_networks(&self) -> Vec<Cidr> {
+        let view = self.view;
+        let mut networks = view.cluster_ip_sources.clone();
+        networks.extend(self.addresses.values());
+        networks.extend(self.addresses.keys().chain(view.moving.keys()).map(|ip| Cidr::around(*ip, 32)));
+
+        let of_nodes = view.nodes().iter().filter_map(|node| node.address);
+        let endpoints = view.peers.iter().flat_map(|peer| &peer.endpoints).map(SocketAddr::ip);
+        for address in of_nodes.chain(endpoints) {
+            if let IpAddr::V4(ip) = address {
+                networks.push(Cidr::around(ip, 32));
+            }
+        }
+        networks
+    }
+
+    /// `None` while the node sends unencrypted packets, or does not know the allowed sources after an upgrade.
+    fn boundary(&self) -> Option<Boundary> {
+        let Self { config, view, .. } = *self;
+        if view.stage < Stage::Sending || view.awaits_sources {
+            return None;
+        }
+
+        let ranges: Vec<Cidr> = self.cluster_cidr.into_iter().chain(view.service_cidr).collect();
+        let others = view.nodes().iter().filter(|node| !self.is_here(node.pod_cidr, node.address));
+        let mut in_use = vec![config.pod_cidr, Cidr::around(NAMESERVER, 32)];
+        in_use.extend(others.map(|node| node.pod_cidr));
+
+        Some(Boundary {
+            protected: protected_ranges(&ranges, &self.machine_networks(), &in_use),
+            bridges: self.bridges.keys().chain([&config.bridge]).cloned().collect(),
+            service_cidr: view.service_cidr,
+            allowed_sources: view.cluster_ip_sources.clone(),
+        })
+    }
 }
 
 pub(super) fn decide(inputs: &PlanInputs<'_>) -> EncryptionPlan {
@@ -118,7 +159,7 @@ pub(super) fn decide(inputs: &PlanInputs<'_>) -> EncryptionPlan {
     // Packets for these ranges never leave in plain text. Without nftables, nothing translates a cluster IP or the
     // address of the name server, and their packets would take the default route.
     let untranslated = view.service_cidr.into_iter().chain([Cidr::around(NAMESERVER, 32)]).filter(|_| is_sending);
-    let open: Vec<_> = untranslated.map(|range| (MAIN_TABLE, range)).chain([(tables.helpers, HELPER_RANGE)]).collect();
+    let open: Vec<_> = untranslated.map(|range| (MAIN_TABLE, range)).chain([(tables.internal, HELPER_RANGE)]).collect();
     let others = view.nodes().iter().filter(|node| !inputs.is_here(node.pod_cidr, node.address));
     let others = others.map(|node| node.pod_cidr);
     let pods = others.filter(|pods| !cluster_cidr.contains(pods.base)).chain([cluster_cidr]).filter(|_| is_sending);
@@ -148,7 +189,13 @@ pub(super) fn decide(inputs: &PlanInputs<'_>) -> EncryptionPlan {
             }
         }
     }
+    if is_sending {
+        let internal = internal_routes(inputs, routes.iter().chain(&pod_routes));
+        routes.extend(internal);
+    }
+
     let packet_rules = EncryptionRules {
+        boundary: inputs.boundary(),
         stage: view.stage,
         bridge: config.bridge.clone(),
         device: device.map_or(NO_DEVICE, |device| device.name).to_owned(),
@@ -162,12 +209,35 @@ pub(super) fn decide(inputs: &PlanInputs<'_>) -> EncryptionPlan {
     EncryptionPlan {
         routes,
         pod_routes: is_sending.then_some(pod_routes),
-        ip_rules: ip_rules(&packet_rules, tables),
+        ip_rules: ip_rules(&packet_rules, tables, inputs.first_priority),
         unreachable: unreachable(inputs, &peers),
         own: device.map(|device| device.own),
         peers,
         packet_rules,
     }
+}
+
+/// The routes to pods and cluster IPs for the agent's own table: that to the bridge, and a copy of each planned route
+/// that leads from the main table into the device.
+fn internal_routes<'a>(
+    inputs: &PlanInputs<'_>,
+    planned: impl Iterator<Item = (&'a RouteKey, &'a AgentRoute)>,
+) -> AgentRoutes {
+    let config = inputs.config;
+    let tables = Tables::of(&config.bridge);
+    let [metric, _] = tables.metrics();
+    let own_pods = RouteKey { table: tables.internal, destination: config.pod_cidr, metric };
+
+    let mut routes: AgentRoutes = planned
+        .filter(|(key, route)| key.table == MAIN_TABLE && route.next_hop != NextHop::Unreachable)
+        .map(|(key, route)| (RouteKey { destination: key.destination, ..own_pods }, *route))
+        .collect();
+
+    if let Some(&link) = inputs.bridges.get(&config.bridge) {
+        let next_hop = NextHop::Device { link, source: config.pod_cidr.gateway() };
+        routes.insert(own_pods, AgentRoute { next_hop, mtu: None });
+    }
+    routes
 }
 
 fn unreachable(inputs: &PlanInputs<'_>, peers: &[Peer]) -> BTreeMap<String, String> {
@@ -185,18 +255,19 @@ fn unreachable(inputs: &PlanInputs<'_>, peers: &[Peer]) -> BTreeMap<String, Stri
 }
 
 /// The exception for marked packets comes first, so that no new rule takes an open connection.
-fn ip_rules(rules: &EncryptionRules, tables: Tables) -> Vec<IpRule> {
+fn ip_rules(rules: &EncryptionRules, tables: Tables, first_priority: u32) -> Vec<IpRule> {
+    let last_priority = first_priority + PRIORITIES - 1;
     let rule = |place: u32| IpRule {
-        priority: FIRST_PRIORITY + place,
+        priority: first_priority + place,
         action: RuleAction::ToTable,
         table: tables.nodes,
         ..IpRule::default()
     };
     let device = Some(rules.device.clone());
     let mut all = vec![
-        IpRule { priority: LAST_PRIORITY, action: RuleAction::Nop, ..rule(0) },
-        IpRule { mark: Some(PLAIN_MARK), action: RuleAction::Goto, target: Some(LAST_PRIORITY), ..rule(1) },
-        IpRule { from: Some(HELPER_RANGE), to: Some(HELPER_RANGE), table: tables.helpers, ..rule(0) },
+        IpRule { priority: last_priority, action: RuleAction::Nop, ..rule(0) },
+        IpRule { mark: Some(PLAIN_MARK), action: RuleAction::Goto, target: Some(last_priority), ..rule(1) },
+        IpRule { from: Some(HELPER_RANGE), to: Some(HELPER_RANGE), table: tables.internal, ..rule(0) },
         IpRule { mark: Some(DEVICE_MARK), ..rule(2) },
     ];
     if rules.stage >= Stage::Sending {
@@ -210,6 +281,21 @@ fn ip_rules(rules: &EncryptionRules, tables: Tables) -> Vec<IpRule> {
         // Without nftables, the machine would forward the decrypted packets for its public address to its router.
         all.push(IpRule { link: device, to: Some(Cidr::around(public, 32)), action: RuleAction::Blackhole, ..rule(6) });
     }
+
+    let Some(Boundary { protected, .. }) = &rules.boundary else { return all };
+
+    // On a machine with VRFs, the local table may come after these rules.
+    let bridge_address = Some(Cidr::around(rules.pod_cidr.gateway(), 32));
+    all.push(IpRule { to: bridge_address, action: RuleAction::Goto, target: Some(last_priority), ..rule(0) });
+    all.extend(protected.iter().map(|range| IpRule { to: Some(*range), table: tables.internal, ..rule(7) }));
+
+    // systemd-networkd deletes `unreachable` routes, but leaves these rules. They name a source, or the kernel would
+    // refuse the router of a LAN inside the ranges when that LAN comes up. While the nodes are unknown, only the main
+    // table may have their routes.
+    if rules.knows_nodes {
+        let closing = IpRule { from: Some(rules.pod_cidr), action: RuleAction::Unreachable, ..rule(8) };
+        all.extend(protected.iter().map(|range| IpRule { to: Some(*range), ..closing.clone() }));
+    }
     all
 }
 
@@ -218,6 +304,7 @@ pub(super) mod tests {
     use super::*;
     use crate::OtherNode;
     use crate::encryption::PublicKey;
+    use crate::encryption::ip_rules::USUAL_PRIORITY;
 
     /// The node `nN` with the pods 10.42.N.0/24, at 192.0.2.N.
     pub(in crate::encryption) fn peer(number: u8) -> Peer {
@@ -253,6 +340,8 @@ pub(super) mod tests {
             view: &view,
             device: has_device.then_some(DeviceFacts { name: "mpw0", index: 7, own }),
             addresses: &addresses.map(|ip| (ip, Cidr::around(ip, 24))).into(),
+            bridges: [("mp0".to_owned(), 3)].into(),
+            first_priority: USUAL_PRIORITY,
             private_address: None,
             departed: [[192, 0, 2, 8].into()].into(),
             mtus: [("n1", 1_200)].into(),
@@ -340,6 +429,6 @@ pub(super) mod tests {
         };
         let (old, mut new) = (all(&before), all(&after));
         assert!(old.iter().all(|(key, route)| new.remove(key) == Some(*route)));
-        assert_eq!((new.len(), before.ip_rules), (3, after.ip_rules));
+        assert_eq!((new.len(), before.ip_rules), (4, after.ip_rules));
     }
 }

@@ -28,6 +28,13 @@ pub(crate) struct ClusterView {
     pub(crate) is_behind_nat: bool,
     /// The range of the cluster IPs.
     pub(crate) service_cidr: Option<Cidr>,
+    /// The machines outside the cluster that may use cluster IPs.
+    #[serde(default)]
+    pub(crate) cluster_ip_sources: Vec<Cidr>,
+    /// True from an upgrade until an API server has sent `cluster_ip_sources`. The boundary waits for them, so that the
+    /// allowed machines lose no packet.
+    #[serde(default = "true_in_older_files")]
+    pub(crate) awaits_sources: bool,
     /// `None` until an API server has named the other nodes. The existing plain routes stay until then.
     pub(crate) nodes: Option<Vec<OtherNode>>,
     pub(crate) peers: Vec<Peer>,
@@ -36,6 +43,16 @@ pub(crate) struct ClusterView {
     pub(crate) moving: BTreeMap<Ipv4Addr, String>,
     /// The nodes whose plain packets need the tunnel. An encrypted node cannot probe that for its way back.
     pub(crate) tunnelled: BTreeSet<Ipv4Addr>,
+}
+
+fn true_in_older_files() -> bool {
+    true
+}
+
+/// The stage that the agent with this data directory has last saved.
+#[must_use]
+pub fn saved_stage(data_dir: &Path) -> Stage {
+    ViewFile::read(data_dir).content().map_or(Stage::Off, |view| view.stage)
 }
 
 impl ClusterView {

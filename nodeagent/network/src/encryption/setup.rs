@@ -10,7 +10,6 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use minipod_component_base::report::chain;
-use nix::errno::Errno;
 
 use super::device::{self, Device};
 use super::ip_rules::{self, Tables};
@@ -20,11 +19,12 @@ use super::peer::{HELPER_RANGE, OwnNode};
 use super::plan::{self, DeviceFacts, EncryptionPlan, PlanInputs};
 use super::saved::{ClusterView, ViewFile};
 use super::{NodeKey, PublicKey, Stage, link_settings, packet_rules};
+use crate::links::{self, Hop};
 use crate::netlink::Netlink;
-use crate::requests::{PacketCounts, is_errno, netlink_error, packet_counts};
+use crate::requests::{PacketCounts, netlink_error, packet_counts};
 use crate::route_table::{self, AgentRoutes, MAIN_TABLE, NextHop, RouteKey};
 use crate::routes::LocalNode;
-use crate::{Cidr, NetConfig, NetError, firewall, machine_rules, sysctls};
+use crate::{Cidr, NetConfig, NetError, firewall, machine_rules, source_without_vpn, sysctls};
 
 /// The agent removes a frozen device that has carried no packet for this time.
 const FROZEN_IDLE_TIME: Duration = Duration::from_secs(600);
@@ -161,7 +161,7 @@ impl Encryption {
         let departed = still_departed(&mut self.departed, routed, view, Instant::now());
         let mtus = path_mtus(&self.paths(), view, &existing);
         self.mtus = mtus.iter().map(|(node, mtu)| ((*node).to_owned(), *mtu)).collect();
-        let own_ipv4 = view.address.filter(IpAddr::is_ipv4);
+        let bridges = local.links.values().filter(|link| link.name == config.bridge || link.is_pod_bridge());
         let plan = plan::decide(&PlanInputs {
             config,
             cluster_cidr,
@@ -171,8 +171,10 @@ impl Encryption {
                 index: open.device.index(),
                 own: OwnNode { key: open.key, pod_cidr: config.pod_cidr, cluster_cidr, address: view.address },
             }),
+            bridges: bridges.map(|link| (link.name.clone(), link.index)).collect(),
+            first_priority: ip_rules::first_priority(&ip_rules::read_all(netlink)?),
             addresses: &local.addresses,
-            private_address: own_ipv4.and_then(|public| link_settings::hop_to(netlink, public)?.source),
+            private_address: view.address.and_then(|public| private_address(netlink, public)),
             departed,
             mtus,
         });
@@ -204,13 +206,20 @@ impl Encryption {
         // Each part drops or encrypts packets by itself, so a failure of one must not keep the others out.
         let tables = Tables::of(&config.bridge);
         let knows_nodes = view.nodes.is_some();
-        let rules = ip_rules::set(netlink, tables, &plan.ip_rules);
         // A kernel without routing rules has only the main table. It would put the routes to the nodes' addresses
         // there, and cut the machine off.
-        let has_tables =
-            !matches!(&rules, Err(NetError::Netlink { source, .. }) if is_errno(source, Errno::EOPNOTSUPP));
+        let has_tables = !ip_rules::read_all(netlink)?.is_empty();
         let is_possible = |key: &RouteKey| tables.owns(key) && (has_tables || key.table == MAIN_TABLE);
-        let own_routes = set_routes(netlink, &plan.routes, is_possible, knows_nodes);
+
+        // The rules of the boundary drop what the agent's table lacks. So they come after its routes, and go before.
+        let own_routing = if view.stage >= Stage::Sending {
+            let routes = set_routes(netlink, &plan.routes, is_possible, knows_nodes);
+            ip_rules::set(netlink, tables, &plan.ip_rules).and(routes)
+        } else {
+            let rules = ip_rules::set(netlink, tables, &plan.ip_rules);
+            rules.and(set_routes(netlink, &plan.routes, is_possible, knows_nodes))
+        };
+
         if knows_nodes
             && let Some((keeper, own)) = self.keeper().zip(plan.own)
             && let Err(error) = keeper.set_peers(own, view.is_behind_nat, &plan.peers)
@@ -219,8 +228,16 @@ impl Encryption {
         }
         let pod_routes =
             plan.pod_routes.as_ref().map(|all| set_routes(netlink, all, RouteKey::is_of_pods, knows_nodes));
-        if let Err(error) = rules.and(own_routes).and(pod_routes.unwrap_or(Ok(()))) {
+        if let Err(error) = own_routing.and(pod_routes.unwrap_or(Ok(()))) {
             self.note(chain(&error));
+        }
+
+        if let Some(range) = diverted_range(netlink, config, plan) {
+            self.note(format!(
+                "a routing rule of another program takes the packets for {range}: give it a priority above {} (see \
+                 `ip rule`)",
+                ip_rules::PRIORITIES
+            ));
         }
         Ok(())
     }
@@ -286,6 +303,34 @@ pub(crate) fn remove_from_kernel(netlink: &mut Netlink, bridge: &str) -> Result<
         tracing::debug!(%error, "the machine's rules for WireGuard are not removed");
     }
     route_table::remove(netlink, |key| tables.owns(key))
+}
+
+/// The machine's address into which a router translates `public`. `None` if the machine has that address itself.
+fn private_address(netlink: &mut Netlink, public: IpAddr) -> Option<Ipv4Addr> {
+    let IpAddr::V4(ip) = public else { return None };
+    let hop = link_settings::hop_to(netlink, public)?;
+    source_without_vpn(ip).or(hop.source)
+}
+
+/// A destination whose packets miss their route, because another program's rule leaves no room for the agent's.
+fn diverted_range(netlink: &mut Netlink, config: &NetConfig, plan: &EncryptionPlan) -> Option<Cidr> {
+    let is_crowded = plan.ip_rules.iter().any(|rule| rule.priority == ip_rules::EARLIEST_PRIORITY);
+    if !is_crowded {
+        return None;
+    }
+
+    let tables = Tables::of(&config.bridge);
+    let to_nodes = plan.routes.iter().filter(|(key, _)| key.table == tables.nodes);
+    for (key, route) in plan.pod_routes.as_ref()?.iter().chain(to_nodes) {
+        let NextHop::Device { link, .. } = route.next_hop else { continue };
+
+        let answer = netlink.get(links::look_up_route_from(config.pod_cidr.gateway(), key.destination.base));
+        let hop = answer.ok().as_ref().and_then(Hop::of);
+        if hop.is_none_or(|hop| hop.link != link && !hop.is_local) {
+            return Some(key.destination);
+        }
+    }
+    None
 }
 
 fn start_keeper(device: &Arc<Device>, config: &NetConfig) -> io::Result<PathKeeper> {

@@ -72,6 +72,23 @@ impl Network {
         }
     }
 
+    /// Sets the machines outside the cluster that may use cluster IPs while the network is encrypted. The ranges must
+    /// not overlap. [`Network::encryption`] reports a failure.
+    pub fn set_cluster_ip_sources(&self, ranges: &[Cidr]) {
+        let before = self.shared.lock().cluster_ip_sources.replace(ranges.to_vec());
+        if before.as_deref() == Some(ranges) {
+            return;
+        }
+
+        let updated = self.shared.update_others(|others| {
+            others.view.cluster_ip_sources = ranges.to_vec();
+            others.view.awaits_sources = false;
+        });
+        if let Err(error) = updated {
+            tracing::debug!(%error, "the next repair makes the routes and rules again");
+        }
+    }
+
     /// Recreates missing routes, routing rules and devices, and gives each route the MTU of its path. The kernel
     /// removes routes together with their link.
     ///

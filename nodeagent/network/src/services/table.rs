@@ -18,6 +18,7 @@ use super::affinity::{AffinityChain, AffinityParts, digest_name};
 use super::frontends::{Delta, Frontend, Frontends};
 use super::targets::Target;
 use super::{Place, removal};
+use crate::encryption::boundary::{OUTSIDER_MARK, OUTSIDER_PRIORITY};
 use crate::sleep::queue_rule::CHAIN;
 use crate::{Cidr, firewall};
 
@@ -349,6 +350,8 @@ impl Table {
 /// reaches itself, the node puts its own address in the client's place. A packet that no rule has redirected has its
 /// mark from another program.
 ///
+/// Chain `outsiders`: closes the cluster IPs to the senders that the boundary of an encrypted node has marked.
+///
 /// Chain `asleep`: the first packet of a connection waits in the agent's queue, and then passes `frontends` again. The
 /// same lookup finds either a backend or the queue, so no connection falls between the two. Until the agent has put the
 /// queue's rule before the `drop`, clients repeat their packet.
@@ -373,6 +376,10 @@ fn rules(place: &Place) -> String {
         ip daddr . meta l4proto . th dport vmap @address_chains
         ip daddr . meta l4proto . th dport @left_alone return
         fib daddr type local ip daddr != 127.0.0.0/8 meta l4proto . th dport vmap @node_chains
+    }}
+    chain outsiders {{
+        type filter hook prerouting priority {OUTSIDER_PRIORITY}; policy accept;
+        meta mark & {OUTSIDER_MARK} != 0 ip daddr @cluster_ips drop
     }}
     chain prerouting {{
         type nat hook prerouting priority -99; policy accept;

@@ -1,5 +1,6 @@
 //! Tests of whole nodes with real devices. This file has the nodes, their connections and the capture of the wire.
 
+mod boundary;
 mod paths;
 mod secrecy;
 mod stages;

@@ -7,7 +7,7 @@ use crate::{ApiForward, NAMESERVER, remove_from_machine};
 const ANY: Ipv4Addr = Ipv4Addr::UNSPECIFIED;
 
 /// One connection of each kind from `a` to `b`, with the sender that `b` sees in the stage On.
-fn connections(a: &Node, b: &Node, client: &Netns) -> Vec<(String, Connection, Ipv4Addr)> {
+pub(super) fn connections(a: &Node, b: &Node, client: &Netns) -> Vec<(String, Connection, Ipv4Addr)> {
     let (host, gateway) = (&a.machine.netns, a.config.pod_cidr.gateway());
     let mut all = vec![("the machine to a pod".to_owned(), Connection::open(host, b.pod_ip, &b.pod), gateway)];
     for (number, address, to) in [(1, b.pod_ip, &b.pod), (2, b.address(), &b.machine.netns)] {
@@ -29,7 +29,7 @@ fn connections(a: &Node, b: &Node, client: &Netns) -> Vec<(String, Connection, I
 }
 
 /// Sends the marker from `a` in all ways that need no answer.
-fn send_everywhere(a: &Node, b: &Node) {
+pub(super) fn send_everywhere(a: &Node, b: &Node) {
     for target in [b.pod_ip, b.address(), [10, 42, 77, 2].into(), [10, 43, 0, 1].into(), NAMESERVER] {
         send(&a.pod, ANY, target, MARKER);
         send(&a.machine.netns, a.config.pod_cidr.gateway(), target, MARKER);
@@ -169,7 +169,7 @@ fn packets_for_a_moving_address_are_encrypted_for_its_holder() {
 /// Asserts that the packets of `forge` do not reach the socket. The packet of `control` follows them on the same
 /// way, and must be the first that arrives.
 #[track_caller]
-fn assert_dropped(socket: &UdpSocket, forge: impl Fn(), control: impl Fn()) {
+pub(super) fn assert_dropped(socket: &UdpSocket, forge: impl Fn(), control: impl Fn()) {
     forge();
     control();
     let mut data = [0; 64];

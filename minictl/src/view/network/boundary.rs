@@ -1,0 +1,67 @@
+//! The lines of `minictl network status` that say who may connect to cluster IPs.
+
+use minipod_proto::cluster_ip_sources::{AllowedSources, NAMESPACE};
+use minipod_proto::v1::{EncryptionStage, Node};
+use minipod_proto::{Resource, features};
+
+use super::listed;
+use crate::view::text;
+
+/// The allowed source ranges, and everything that keeps them from having their effect.
+pub fn lines(stage: EncryptionStage, allowed: &AllowedSources, nodes: &[Node]) -> String {
+    let ranges: Vec<String> = allowed.ranges.iter().map(ToString::to_string).collect();
+    let clients = if ranges.is_empty() {
+        "pods and nodes only".to_owned()
+    } else {
+        format!("pods, nodes and {}", ranges.join(", "))
+    };
+
+    let mut lines = Vec::new();
+    if stage == EncryptionStage::On {
+        lines.push(format!("cluster IPs: open to {clients}"));
+
+        let old: Vec<&str> = nodes.iter().filter(|node| !has_boundary(node)).map(Resource::name).collect();
+        if !old.is_empty() {
+            let old = listed(&old);
+            lines.push(format!("warning: any neighbour of {old} can still reach cluster IPs: upgrade minipod there"));
+        }
+    } else if !ranges.is_empty() {
+        lines.push(format!("cluster IPs: limited to {clients} only while encryption is On"));
+    }
+
+    for problem in &allowed.problems {
+        lines.push(format!("warning: an entry in namespace {NAMESPACE} is ignored: {problem}"));
+    }
+
+    lines.iter().map(|line| text::line(line).to_string() + "\n").collect()
+}
+
+fn has_boundary(node: &Node) -> bool {
+    node.status().declared_features.iter().any(|name| name == features::NETWORK_BOUNDARY)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::view::network::fixture::nodes;
+
+    #[test]
+    fn the_status_names_the_allowed_sources_and_what_is_not_enforced() {
+        use EncryptionStage::{Off, On};
+        let mut cluster = nodes("new On; old On");
+        cluster[0].status_mut().declared_features.push(features::NETWORK_BOUNDARY.to_owned());
+
+        for (stage, value, want) in [
+            (Off, "", ""),
+            (Off, "10.8.0.5", "cluster IPs: limited to pods, nodes and 10.8.0.5/32 only while encryption is On\n"),
+            (On, "", "cluster IPs: open to pods and nodes only\n"),
+            (On, "10.8.0.5, 10.8.0.0/24", "cluster IPs: open to pods, nodes and 10.8.0.0/24\n"),
+        ] {
+            assert_eq!(lines(stage, &AllowedSources::parse(value), &cluster[..1]), want);
+        }
+
+        let warned = lines(On, &AllowedSources::parse("lan\x1b[2J"), &cluster);
+        assert!(warned.contains("any neighbour of node old can") && warned.contains("is ignored"), "{warned}");
+        assert!(!warned.contains('\x1b'), "{warned:?}");
+    }
+}
