@@ -22,6 +22,8 @@ pub const CARE: &str = "minipod.dev/care";
 pub const CAUSE: &str = "minipod.dev/cause";
 pub const DRAIN: &str = "drain";
 pub const FAILOVER: &str = "failover";
+/// The annotation of a successful VolumeMove or VolumeRestore with a warning about the node that has the data now.
+pub const PLACEMENT_WARNING: &str = "minipod.dev/placement-warning";
 /// The number of backups that a schedule without any such number keeps.
 pub const DEFAULT_KEEP: u32 = 7;
 /// The upper limits of a plan's numbers of backups, of its pause, and of a hook's time.
@@ -34,6 +36,9 @@ pub const MAX_HOOKS: usize = 100;
 pub const SECRETS_NAMESPACE: &str = "kube-system";
 /// The key of the password in the Secret [`password_secret`].
 pub const PASSWORD_KEY: &str = "password";
+/// The key in that Secret with the passwords of single namespaces, one per line. A destination that has this key and no
+/// [`PASSWORD_KEY`] is read-only, and restores only those namespaces.
+pub const NAMESPACE_PASSWORDS_KEY: &str = "namespace-passwords";
 /// The keys in the Secret of an S3 destination. The last one is optional.
 pub const S3_KEYS: [&str; 3] = ["AWS_ACCESS_KEY_ID", "AWS_SECRET_ACCESS_KEY", "ca.crt"];
 /// A further optional key in that Secret, for temporary keys.

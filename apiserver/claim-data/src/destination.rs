@@ -2,6 +2,9 @@
 //!
 //! A destination has one secret, the password of the cluster's repository. The password of each namespace is derived
 //! from it, and does not lead back to it.
+//!
+//! A user who has lost the cluster may have saved only the passwords of some namespaces. Such a destination is
+//! read-only: it restores those namespaces, and nothing can change its files.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -20,8 +23,8 @@ use minipod_proto::{
     Kind, Resource,
     claim_work::{Password, Work},
     data_kinds::{
-        BackupDestination, DestinationSpec, PASSWORD_KEY, S3_KEYS, S3_TOKEN_KEY, S3Spec, SECRETS_NAMESPACE,
-        find_destination, password_secret,
+        BackupDestination, DestinationSpec, NAMESPACE_PASSWORDS_KEY, PASSWORD_KEY, S3_KEYS, S3_TOKEN_KEY, S3Spec,
+        SECRETS_NAMESPACE, find_destination, password_secret,
     },
     quantity::Quantity,
     v1::{Object, Secret, object},
@@ -38,12 +41,20 @@ use crate::{
 /// The key files of the repositories are cheap to open, so a password must be too long to guess.
 const MIN_PASSWORD_CHARS: usize = 32;
 
+/// The passwords that the cluster has for a destination.
+enum Passwords {
+    /// Opens all repositories.
+    Cluster(String),
+    /// Each opens the repository of one namespace.
+    Namespaces(Vec<String>),
+}
+
 /// An open destination. In all functions the empty namespace stands for the cluster's repository.
 pub struct Destination {
     pub name: String,
     pub spec: DestinationSpec,
     files: Shared,
-    password: String,
+    passwords: Passwords,
     /// The work on the node that has the directory.
     _server: Option<Agent>,
 }
@@ -71,7 +82,11 @@ impl Destination {
 
     /// Checks that the plans of a namespace may write to a destination.
     pub fn check_use(cluster: &Cluster, name: &str, namespace: &str) -> Attempt<()> {
-        if Destination::find(cluster, name)?.spec.admits(namespace) {
+        let found = Destination::find(cluster, name)?;
+        if only_namespace_passwords(cluster, &found.metadata.name).is_some() {
+            return Err(read_only_error(&found.metadata.name));
+        }
+        if found.spec.admits(namespace) {
             return Ok(());
         }
         let advice = "minictl backup destinations lists those that it may use";
@@ -86,6 +101,12 @@ impl Destination {
         let name = metadata.name;
         let opened = async {
             let (files, server) = connect(cluster, &spec).await?;
+            if let Some(saved) = only_namespace_passwords(cluster, &name) {
+                let files = minipod_backup::read_only(files);
+                let passwords = Passwords::Namespaces(saved);
+                return Ok(Destination { name: name.clone(), spec: spec.clone(), files, passwords, _server: server });
+            }
+
             let is_used = has_keys(minipod_backup::below(Arc::clone(&files), CLUSTER_REPOSITORY)).await?;
             if !is_used && had_backups {
                 return Err(Setback::Fail(format!(
@@ -93,14 +114,38 @@ impl Destination {
                      backupdestination {name} {USED_PLACE}-"
                 )));
             }
-            let password = password(cluster, &name, is_used).await?;
-            Ok(Destination { name: name.clone(), spec: spec.clone(), files, password, _server: server })
+            let passwords = Passwords::Cluster(password(cluster, &name, is_used).await?);
+            Ok(Destination { name: name.clone(), spec: spec.clone(), files, passwords, _server: server })
         };
         opened.await.map_err(|setback| setback.about(&format!("backupdestination {name}")))
     }
 
-    pub fn password(&self, namespace: &str) -> Password {
-        derive(&self.password, namespace)
+    /// The password of one repository.
+    pub async fn password(&self, namespace: &str) -> Attempt<Password> {
+        let saved = match &self.passwords {
+            Passwords::Cluster(password) => return Ok(derive(password, namespace)),
+            Passwords::Namespaces(_) if namespace.is_empty() => {
+                return Err(Setback::Fail(format!(
+                    "backupdestination {0} lacks the cluster's password, so it restores only single namespaces: \
+                     minictl backup restore latest --from {0} -n NAMESPACE",
+                    self.name
+                )));
+            }
+            Passwords::Namespaces(saved) => saved.clone(),
+        };
+
+        let files = self.files(namespace);
+        blocking(move || first_that_opens(&files, saved)).await?.ok_or_else(|| {
+            Setback::Fail(format!(
+                "backupdestination {0} lacks the password of namespace {namespace}: add it with minictl backup \
+                 destination {0} --password-file FILE",
+                self.name
+            ))
+        })
+    }
+
+    fn is_read_only(&self) -> bool {
+        matches!(self.passwords, Passwords::Namespaces(_))
     }
 
     /// A password without a connection to the destination, which may be away when a user needs the password.
@@ -118,7 +163,11 @@ impl Destination {
     /// `None` if the repository does not exist yet.
     pub async fn repository(&self, namespace: &str) -> Attempt<Option<Arc<Repository>>> {
         let files = self.files(namespace);
-        let password = self.password(namespace);
+        if self.is_read_only() && !namespace.is_empty() && !has_keys(Arc::clone(&files)).await? {
+            return Ok(None);
+        }
+
+        let password = self.password(namespace).await?;
         Ok(blocking(move || Repository::open(files, &password.0)).await?.map(Arc::new))
     }
 
@@ -170,8 +219,13 @@ impl Destination {
     /// Opens or creates the repository that has these files. That of the cluster is created first, because it shows
     /// whether a later password is the right one.
     pub async fn create_repository(&self, namespace: &str, files: Shared) -> Attempt<Arc<Repository>> {
-        let password = self.password(namespace);
-        let (first_files, first_password) = (self.files(""), self.password(""));
+        if self.is_read_only() {
+            return Err(read_only_error(&self.name));
+        }
+
+        let password = self.password(namespace).await?;
+        let first_files = self.files("");
+        let first_password = self.password("").await?;
         let repository = blocking(move || match Repository::open(Arc::clone(&files), &password.0)? {
             Some(repository) => Ok(repository),
             None => Repository::open_or_create(first_files, &first_password.0)
@@ -209,6 +263,35 @@ fn derive(password: &str, namespace: &str) -> Password {
 fn stored(cluster: &Cluster, destination: &str) -> Option<String> {
     let password = secret(cluster, &password_secret(destination))?.get(PASSWORD_KEY).map(text);
     password.filter(|it| it.len() >= MIN_PASSWORD_CHARS)
+}
+
+/// The passwords of single namespaces, if the destination lacks the cluster's password.
+fn only_namespace_passwords(cluster: &Cluster, destination: &str) -> Option<Vec<String>> {
+    let values = secret(cluster, &password_secret(destination))?;
+    if values.contains_key(PASSWORD_KEY) {
+        return None;
+    }
+
+    let lines = text(values.get(NAMESPACE_PASSWORDS_KEY)?);
+    Some(lines.lines().map(str::to_owned).collect())
+}
+
+fn first_that_opens(files: &Shared, passwords: Vec<String>) -> Result<Option<Password>, minipod_backup::Error> {
+    for password in passwords {
+        match Repository::open(Arc::clone(files), &password) {
+            Ok(Some(_)) => return Ok(Some(Password(password))),
+            Err(error) if !error.is_wrong_password() => return Err(error),
+            Ok(None) | Err(_) => {}
+        }
+    }
+    Ok(None)
+}
+
+fn read_only_error(destination: &str) -> Setback {
+    Setback::Fail(format!(
+        "backupdestination {destination} is read-only, because it lacks the cluster's password. For new backups, give \
+         it an empty directory or bucket: minictl backup destination {destination} --directory NODE:/PATH"
+    ))
 }
 
 async fn connect(cluster: &Cluster, spec: &DestinationSpec) -> Attempt<(Shared, Option<Agent>)> {

@@ -167,7 +167,7 @@ impl ClaimDataApi {
         keys::object_key(Kind::BackupDestination, "", &request.destination)?;
         let password = match Destination::stored_password(&self.0, &request.destination, &request.namespace).await? {
             Some(password) => password,
-            None => self.open(&request).await?.password(&request.namespace),
+            None => self.open(&request).await?.password(&request.namespace).await?,
         };
         Ok(Response::new(BackupPassword { password: password.0 }))
     }

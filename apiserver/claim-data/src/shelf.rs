@@ -83,7 +83,7 @@ impl ClusterShelf {
             Some(limit_bytes) => lock.fence(minipod_backup::limited(repository.for_node(), limit_bytes), &is_full),
             None => repository.for_node(),
         };
-        let password = destination.password(namespace);
+        let password = destination.password(namespace).await?;
         let guards = Box::new((lock, place, destination));
         Ok(LockedRepository { repository, files, password, limit_bytes, is_full, guards })
     }

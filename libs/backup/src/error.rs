@@ -16,6 +16,7 @@ enum Cause {
     /// With the part of the repository that has the bad pack.
     Damage(Option<u8>),
     Volume,
+    WrongPassword,
     Other,
 }
 
@@ -35,6 +36,11 @@ impl Error {
         matches!(self.cause, Cause::Damage(_))
     }
 
+    /// Whether the password opens none of the repository's keys.
+    pub fn is_wrong_password(&self) -> bool {
+        self.cause == Cause::WrongPassword
+    }
+
     /// If a pack is the cause: the part that [`crate::Repository::verify`] has to read to find the damage.
     pub fn suspect_part(&self) -> Option<u8> {
         if let Cause::Damage(part) = self.cause { part } else { None }
@@ -42,6 +48,10 @@ impl Error {
 
     pub(crate) fn about_volume(self) -> Error {
         Error { cause: Cause::Volume, ..self }
+    }
+
+    pub(crate) fn wrong_password() -> Error {
+        Error { cause: Cause::WrongPassword, ..Error::new("open the repository: the password is wrong") }
     }
 
     pub(crate) fn new(text: impl AsRef<str>) -> Error {

@@ -61,7 +61,7 @@ impl Repository {
             read => read.context("read the repository's config")?,
         };
         let master = keys::find(&*storage, password).context("open the repository")?;
-        let master = master.ok_or_else(|| Error::new("open the repository: the password is wrong"))?;
+        let master = master.ok_or_else(Error::wrong_password)?;
         Repository::with_config(storage, master, &config).map(Some).context("open the repository")
     }
 

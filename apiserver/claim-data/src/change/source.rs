@@ -116,7 +116,7 @@ impl Source {
                 claim: CopyName::of(claim),
                 snapshot: saved.snapshot.clone(),
                 source: saved.name.clone(),
-                password: destination.password(namespace),
+                password: destination.password(namespace).await?,
             };
             let mut agent = Agent::start(&cluster.tunnels, target, &work).await?;
             agent.serve(minipod_backup::read_only(destination.files(namespace)));

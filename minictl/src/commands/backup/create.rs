@@ -10,7 +10,7 @@ use minipod_proto::{Kind, Resource, names};
 use super::repository;
 use crate::args::duration_or_unlimited;
 use crate::connection::Connection;
-use crate::console::{print_escaped, print_stderr, print_warning};
+use crate::console::{print_escaped, print_note, print_stderr, print_warning};
 use crate::error::CliError;
 use crate::objects;
 use crate::operations::{self, TimeLimit};
@@ -134,7 +134,10 @@ pub async fn run(connection: &Connection, options: &CreateArgs) -> Result<(), Cl
         _ => run_once(connection, &wanted, &repository, options.timeout).await?,
     };
     print_escaped(&format!("{}\n", if options.output.is_some() { result } else { sentence }))?;
-    repository::remind_of_password(&repository);
+    if !options.cluster {
+        print_note!("only a backup with --cluster includes the loaded images, and can recover a lost cluster");
+    }
+    repository::remind_of_password(&repository.destination);
     Ok(())
 }
 

@@ -5,17 +5,18 @@ use std::path::PathBuf;
 use clap::Args;
 use minipod_client::ClientError;
 use minipod_proto::data_kinds::{
-    BackupDestination, DestinationSpec, DirectorySpec, PASSWORD_KEY, S3_KEYS, S3_TOKEN_KEY, S3Spec, SECRETS_NAMESPACE,
-    new_object, password_secret,
+    BackupDestination, DestinationSpec, DirectorySpec, S3_KEYS, S3_TOKEN_KEY, S3Spec, SECRETS_NAMESPACE, new_object,
+    password_secret,
 };
 use minipod_proto::quantity::Quantity;
-use minipod_proto::v1::{BackupName, Object, ObjectMeta, Secret};
+use minipod_proto::v1::{Object, ObjectMeta, Secret};
 use minipod_proto::{Kind, names};
 
+use super::contents::{self, Contents};
+use super::passwords::{self, PasswordChange};
 use super::place::{self, DEFAULT_REGION, S3Login};
-use super::repository;
 use crate::connection::Connection;
-use crate::console::{print, print_warning};
+use crate::console::print_warning;
 use crate::error::CliError;
 use crate::operations::{self, named};
 
@@ -49,7 +50,8 @@ pub struct DestinationArgs {
     /// Read a part of the stored bytes each day, and all within a month [default: true for a new destination].
     #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true, default_missing_value = "true")]
     verify: Option<bool>,
-    /// A file with the cluster's password, for a place that has backups already [default: a new password].
+    /// A file with the password, for a place that has backups already. With a namespace's password instead of the
+    /// cluster's, the destination is read-only and restores that namespace [default: a new password].
     #[arg(long, value_name = "FILE")]
     password_file: Option<PathBuf>,
 }
@@ -112,9 +114,8 @@ struct Change {
 /// Creates or changes the destination.
 pub async fn run(connection: &Connection, options: &DestinationArgs) -> Result<(), CliError> {
     let password = options.password_file.as_deref().map(place::read_password).transpose()?;
-    print(&save(connection, options, password).await?)?;
-    repository::remind_of_password(&BackupName { destination: options.name.clone(), ..BackupName::default() });
-    Ok(())
+    let saved = save(connection, options, password).await?;
+    saved.contents.print(&options.name, saved.verb)
 }
 
 /// Gives a destination the directory or the bucket of `place`, and keeps its other settings.
@@ -130,16 +131,44 @@ pub async fn define(
     save(connection, &options, password).await.map(drop)
 }
 
-/// Returns a line with the result. If the place cannot be read, everything is as it was before.
+struct SavedDestination {
+    /// `created` or `configured`.
+    verb: &'static str,
+    contents: Contents,
+}
+
+/// If the place cannot be read, everything is as it was before.
 async fn save(
     connection: &Connection,
     options: &DestinationArgs,
     password: Option<String>,
-) -> Result<String, CliError> {
+) -> Result<SavedDestination, CliError> {
     let name = &options.name;
     if let Err(why) = names::dns_label(name) {
         return Err(CliError::usage(format!("the name {name:?} is invalid: {why}"), "name it default, or nas-2"));
     }
+
+    let stored = operations::find(connection, Kind::BackupDestination, &named("", name)).await?;
+    let stored = stored.as_ref().and_then(BackupDestination::read).unwrap_or_default().spec;
+    let spec = options.applied_to(stored.clone())?;
+    let is_new_place = spec.directory != stored.directory || spec.s3 != stored.s3;
+
+    let secret = find_secret(connection, &password_secret(name)).await?.unwrap_or_default();
+    let plan = passwords::plan(name, &secret, password, is_new_place.then(minipod_backup::new_password))?;
+
+    match (save_with(connection, options, &plan.first).await, plan.fallback) {
+        (Err(_), Some(fallback)) => save_with(connection, options, &fallback).await,
+        (outcome, _) => outcome,
+    }
+}
+
+/// Writes the objects and reads the place. If that fails, it undoes the writes.
+async fn save_with(
+    connection: &Connection,
+    options: &DestinationArgs,
+    password: &PasswordChange,
+) -> Result<SavedDestination, CliError> {
+    let name = &options.name;
     let meta = named("", name);
     let mut before = operations::find(connection, Kind::BackupDestination, &meta).await?;
     let stored = before.as_ref().and_then(BackupDestination::read).unwrap_or_default().spec;
@@ -161,15 +190,14 @@ async fn save(
     let after = new_object(Kind::BackupDestination, before.as_ref().map_or(&meta, Object::meta), &spec);
     changes.push(Change { kind: Kind::BackupDestination, meta, before, after: Some(after) });
 
-    let repository = BackupName { destination: name.clone(), ..BackupName::default() };
     let checked = async {
         for change in &changes {
             perform(connection, change).await?;
         }
-        connection.client.list_backups(&repository).await
+        contents::read(connection, name, password).await
     };
     match checked.await {
-        Ok(all) => Ok(format!("backupdestination/{name} {verb}; it has {} backups of the cluster\n", all.len())),
+        Ok(contents) => Ok(SavedDestination { verb, contents }),
         Err(error) => {
             for change in changes.iter().rev() {
                 if let Err(error) = undo(connection, change).await {
@@ -201,33 +229,26 @@ async fn keys_change(connection: &Connection, name: &str, login: S3Login) -> Res
     Ok(Change { kind: Kind::Secret, meta, before, after: Some(secret.into()) })
 }
 
-/// The creation of the password's Secret; `None` if it exists. No existing password is replaced, because the backups
-/// that were made with it could never be read again.
+async fn find_secret(connection: &Connection, name: &str) -> Result<Option<Secret>, ClientError> {
+    let found = operations::find(connection, Kind::Secret, &named(SECRETS_NAMESPACE, name)).await?;
+    Ok(found.and_then(|object| Secret::try_from(object).ok()))
+}
+
+/// The change of the Secret with the passwords; `None` if it exists and stays as it is.
 async fn password_change(
     connection: &Connection,
     destination: &str,
-    password: Option<String>,
+    password: &PasswordChange,
 ) -> Result<Option<Change>, CliError> {
     let meta = named(SECRETS_NAMESPACE, &password_secret(destination));
-    let Some(stored) = operations::find(connection, Kind::Secret, &meta).await? else {
-        let after = password.map(|password| {
-            let data = [(PASSWORD_KEY.to_owned(), password.into())].into();
-            Secret { metadata: Some(meta.clone()), data, ..Secret::default() }.into()
-        });
-        return Ok(Some(Change { kind: Kind::Secret, meta, before: None, after }));
-    };
-    let stored = Secret::try_from(stored).ok().and_then(|mut secret| secret.data.remove(PASSWORD_KEY));
-    if password.is_none_or(|password| stored.is_some_and(|stored| stored.trim_ascii() == password.as_bytes())) {
+    let before = find_secret(connection, &meta.name).await?;
+    let empty = Secret { metadata: Some(meta.clone()), ..Secret::default() };
+    let after = password.applied_to(before.clone().unwrap_or(empty));
+    if before.is_some() && after.is_none() {
         return Ok(None);
     }
-    Err(CliError::failed(
-        format!("destination {destination} has another password, and nothing was changed"),
-        format!(
-            "choose another name for the destination. Or save the present password, which its backups need, and delete \
-             it: minictl delete secret {} -n {SECRETS_NAMESPACE}",
-            meta.name
-        ),
-    ))
+
+    Ok(Some(Change { kind: Kind::Secret, meta, before: before.map(Object::from), after: after.map(Object::from) }))
 }
 
 async fn perform(connection: &Connection, change: &Change) -> Result<(), ClientError> {

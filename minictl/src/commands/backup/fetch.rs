@@ -7,9 +7,11 @@ use std::path::{Path, PathBuf};
 
 use clap::{ArgGroup, Args};
 use minipod_backup::{CLUSTER_REPOSITORY, Manifest, Repository, Shared};
+use minipod_identity::rbac::shell_quote;
 use minipod_proto::data_kinds::{KEYS_FILE, S3Spec, STORE_FILE};
 use minipod_proto::v1::Time;
 
+use super::namespace_backups::NamespaceBackups;
 use super::place::{self, DEFAULT_REGION};
 use super::repository::LATEST;
 use crate::console::{print_escaped, print_note, print_stderr, print_warning};
@@ -84,6 +86,8 @@ fn is_complete(backup: &Manifest) -> bool {
 }
 
 pub async fn run(options: &FetchArgs) -> Result<(), CliError> {
+    options.source.refuse_namespace_backups().await?;
+
     let choice = StoreChoice::of(&options.backup, StoreChoice::NewestComplete);
     let backup = options.source.fetch(choice, &options.file).await?;
     let file = options.file.display();
@@ -99,6 +103,36 @@ pub async fn run(options: &FetchArgs) -> Result<(), CliError> {
 impl BackupSourceArgs {
     pub fn bucket(&self) -> Option<S3Spec> {
         self.s3.clone().map(|bucket| S3Spec { region: self.region.clone(), host_style: self.host_style, ..bucket })
+    }
+
+    /// Fails with the commands for a restore if the password opens only backups of namespaces. All other problems are
+    /// left to [`BackupSourceArgs::fetch`].
+    pub async fn refuse_namespace_backups(&self) -> Result<(), CliError> {
+        let source = self.clone();
+        match tokio::task::spawn_blocking(move || source.namespace_backups()).await {
+            Ok(Some(found)) => Err(found.to_error(&self.destination_options())),
+            Ok(None) => Ok(()),
+            Err(error) => std::panic::resume_unwind(error.into_panic()),
+        }
+    }
+
+    fn namespace_backups(&self) -> Option<NamespaceBackups> {
+        let password = place::read_password(&self.password_file).ok()?;
+        NamespaceBackups::find(&minipod_backup::read_only(self.storage().ok()?), &password)
+    }
+
+    /// The options of `backup destination` for the same place and password file.
+    fn destination_options(&self) -> String {
+        let place = if let Some(bucket) = self.bucket() {
+            let url = format!("{}/{}/{}", bucket.endpoint, bucket.bucket, bucket.prefix);
+            let style = if bucket.host_style { " --host-style" } else { "" };
+            format!("--s3 {} --region {}{style}", shell_quote(&url), shell_quote(&bucket.region))
+        } else {
+            let path = self.directory.clone().unwrap_or_default();
+            let absolute = path.canonicalize().unwrap_or(path);
+            format!("--directory NODE:{}", shell_quote(&absolute.to_string_lossy()))
+        };
+        format!("{place} --password-file {}", shell_quote(&self.password_file.to_string_lossy()))
     }
 
     /// Writes the store to `file`, and the keys beside it. Returns the backup from which they come.

@@ -1,10 +1,13 @@
 //! `backup`: defines the places for backups, and creates, lists, checks, restores and deletes backups.
 
 mod care;
+mod contents;
 mod create;
 mod destination;
 mod destinations;
 mod fetch;
+mod namespace_backups;
+mod passwords;
 mod place;
 mod recover;
 mod repository;
@@ -47,7 +50,7 @@ pub enum BackupCommand {
     Delete(DeleteArgs),
     /// Free the space that no backup needs. It also works on a full disk.
     Prune(RepositoryArgs),
-    /// Print the password of the backups. Keep it outside of the cluster: nobody can read them without it.
+    /// Print a password. That of --cluster opens all backups: keep it outside of the cluster.
     Password(RepositoryArgs),
     /// Get the store and the keys out of a backup of a cluster, for `init --restore`. It needs no cluster.
     Fetch(fetch::FetchArgs),
@@ -125,5 +128,14 @@ async fn delete(connection: &Connection, options: &DeleteArgs) -> Result<(), Cli
 
 async fn password(connection: &Connection, options: &RepositoryArgs) -> Result<(), CliError> {
     let repository = options.resolve(connection).await?;
-    print_escaped(&format!("{}\n", connection.client.backup_password(&repository).await?))
+    print_escaped(&format!("{}\n", connection.client.backup_password(&repository).await?))?;
+
+    if !options.cluster {
+        print_note!(
+            "this password opens only the backups of namespace {}. To recover a lost cluster, keep this one: {}",
+            repository.namespace,
+            repository::password_command(&repository.destination)
+        );
+    }
+    Ok(())
 }

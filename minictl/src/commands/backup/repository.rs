@@ -89,11 +89,16 @@ pub fn options(repository: &BackupName) -> String {
     format!("--from {} {}", repository.destination, scope_option(&repository.namespace))
 }
 
-/// Tells the user to keep the password of a repository.
-pub fn remind_of_password(repository: &BackupName) {
+/// The command that prints the one password that opens all backups in a destination.
+pub fn password_command(destination: &str) -> String {
+    format!("minictl backup password --from {destination} --cluster")
+}
+
+/// Tells the user to keep the cluster's password. A namespace's password would not recover a lost cluster.
+pub fn remind_of_password(destination: &str) {
     print_note!(
-        "keep the password outside of the cluster, because nobody can read the backups without it. To print it: \
-         minictl backup password {}",
-        options(repository)
+        "keep the password outside of the cluster, because nobody can read the backups without it. An administrator \
+         prints it with: {}",
+        password_command(destination)
     );
 }

@@ -55,6 +55,9 @@ pub struct RecoverArgs {
 
 /// Performs the steps that earlier runs have not completed. No step replaces the data of a claim.
 pub async fn run(options: &RecoverArgs) -> Result<(), CliError> {
+    // This comes first, because the advice of the later checks would not help a user without a cluster backup.
+    options.source.refuse_namespace_backups().await?;
+
     Service::ALL.into_iter().try_for_each(Service::require)?;
     clock::require_set()?;
     join::node_name(&options.machine)?;

@@ -141,7 +141,8 @@ pub async fn check(run: &RestoreRun<'_>, watched: &WatchedApps<'_>, tally: &mut 
         match obstacle {
             Obstacle::NoImage { image, node } => tally.fail(
                 format!("the image {image} is missing on node {node}"),
-                "its pods start when the registry has it, or after: minictl image load FILE",
+                "its pods start when the registry has it, or after: minictl image load FILE. For an image that a \
+                 compose file builds: minictl compose up --build",
             ),
             Obstacle::NoPod { namespace, workload } => tally.fail(
                 format!("{workload} of namespace {namespace} has no pod"),

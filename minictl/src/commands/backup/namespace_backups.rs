@@ -1,0 +1,108 @@
+//! For `recover` and `fetch`: recognizes a place in which the password opens only backups of namespaces, and tells
+//! the commands that restore them in a new cluster.
+
+use minipod_backup::{CLUSTER_REPOSITORY, Repository, Shared, below, namespace_password, namespace_repository};
+use minipod_proto::Kind;
+
+use crate::error::CliError;
+
+/// The name of the destination in the advised commands. Restored schedules need its former name, which is unknown here.
+const DESTINATION: &str = "NAME";
+
+/// The backups that a password opens, if none of them is a cluster backup.
+#[derive(Debug, PartialEq, Eq)]
+pub struct NamespaceBackups {
+    namespaces: Vec<String>,
+    has_cluster_password: bool,
+}
+
+impl NamespaceBackups {
+    /// `None` if the password opens a cluster backup or no backup at all, or if the place cannot be read. It blocks.
+    pub fn find(place: &Shared, password: &str) -> Option<NamespaceBackups> {
+        match has_backups(place, CLUSTER_REPOSITORY, password) {
+            Ok(true) => return None,
+            Err(error) if !error.is_wrong_password() => return None,
+            Ok(false) | Err(_) => {}
+        }
+
+        let mut stored = place.directories(namespace_repository("").trim_end_matches('/')).ok()?;
+        stored.retain(|name| Kind::Namespace.check_name(name).is_ok());
+        stored.sort();
+
+        let mut namespaces = Vec::new();
+        for namespace in stored {
+            let dir = namespace_repository(&namespace);
+            if has_backups(place, &dir, &namespace_password(password, &namespace)).unwrap_or(false) {
+                namespaces.push(namespace);
+            } else if has_backups(place, &dir, password).unwrap_or(false) {
+                return Some(NamespaceBackups { namespaces: vec![namespace], has_cluster_password: false });
+            }
+        }
+        (!namespaces.is_empty()).then_some(NamespaceBackups { namespaces, has_cluster_password: true })
+    }
+
+    /// `options` names the place and the password file for `backup destination`.
+    pub fn to_error(&self, options: &str) -> CliError {
+        let names = self.namespaces.join(", ");
+        let message = if self.has_cluster_password {
+            format!("this place has no backup of the whole cluster, but backups of these namespaces: {names}")
+        } else {
+            format!("this is the password of namespace {names}, which cannot recover a whole cluster")
+        };
+
+        let namespace = if let [only] = &self.namespaces[..] { only.as_str() } else { "NAMESPACE" };
+        let hint = format!(
+            "restore into a new cluster instead (minictl init starts one), with the destination's former name: \
+             minictl backup destination {DESTINATION} {options} && {}",
+            restore_command(DESTINATION, namespace)
+        );
+        CliError::failed(message, hint)
+    }
+}
+
+fn has_backups(place: &Shared, dir: &str, password: &str) -> Result<bool, minipod_backup::Error> {
+    match Repository::open(below(Shared::clone(place), dir), password)? {
+        Some(repository) => Ok(!repository.backups()?.is_empty()),
+        None => Ok(false),
+    }
+}
+
+pub fn restore_command(destination: &str, namespace: &str) -> String {
+    format!("minictl backup restore latest --from {destination} -n {namespace}")
+}
+
+#[cfg(test)]
+mod tests {
+    use minipod_backup::Manifest;
+
+    use super::*;
+
+    fn create(place: &Shared, dir: &str, password: &str) -> Repository {
+        Repository::open_or_create(below(Shared::clone(place), dir), password).expect("a repository")
+    }
+
+    fn back_up(repository: &Repository) {
+        let manifest = Manifest { format: 1, name: "manual".into(), ..Manifest::default() };
+        repository.finish(&manifest, Vec::new()).expect("a backup");
+    }
+
+    #[test]
+    fn each_password_finds_the_namespaces_that_it_restores() {
+        let dir = tempfile::tempdir().expect("a directory");
+        let place = minipod_backup::directory(dir.path());
+        let cluster = create(&place, CLUSTER_REPOSITORY, "all");
+        let of_shop = namespace_password("all", "shop");
+        back_up(&create(&place, "namespaces/shop", &of_shop));
+        back_up(&create(&place, "namespaces/bank", &namespace_password("all", "bank")));
+        create(&place, "namespaces/empty", &namespace_password("all", "empty"));
+
+        let both = NamespaceBackups { namespaces: vec!["bank".into(), "shop".into()], has_cluster_password: true };
+        assert_eq!(NamespaceBackups::find(&place, "all"), Some(both));
+        assert_eq!(NamespaceBackups::find(&place, "wrong"), None);
+
+        back_up(&cluster);
+        let shop = NamespaceBackups { namespaces: vec!["shop".into()], has_cluster_password: false };
+        assert_eq!(NamespaceBackups::find(&place, &of_shop), Some(shop));
+        assert_eq!(NamespaceBackups::find(&place, "all"), None);
+    }
+}
