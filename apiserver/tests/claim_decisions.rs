@@ -6,6 +6,7 @@ use minipod_api_types::{ClusterView, SharedObject};
 use minipod_apiserver_claim_data::decide::{
     agenda::{Action, agenda},
     author::author_of,
+    backup_nodes::shared_node_warning,
     group::Group,
     images::wanted_by,
     proof::{Proof, check_loss, proof, why_no_failover},
@@ -19,7 +20,7 @@ use minipod_clock::Timers;
 use minipod_decisions::users::{idle_templates, named_among};
 use minipod_proto::{
     Kind, Resource,
-    claim_data::{Hold, Policy, Role, Spare, Standby, StandbyPolicy},
+    claim_data::{Hold, LastBackup, Policy, Role, Spare, Standby, StandbyPolicy},
     claim_work::{CopyName, InspectedClaim, Inspection},
     data_kinds::AUTHOR,
     features, manifest, node_loss,
@@ -152,6 +153,72 @@ fn a_target_must_fit_every_pod() {
                 .rank();
         assert_eq!(ranking.nodes.is_empty(), !refusal.is_empty(), "{own} {neighbour}: {ranking:?}");
         assert!(ranking.why_none().contains(refusal), "{ranking:?}");
+    }
+}
+
+fn data_object(kind: Kind, name: &str, fields: &str) -> Object {
+    let namespace = if kind.namespaced() { "n" } else { "''" };
+    let text = format!("{{metadata: {{namespace: {namespace}, name: {name}}}, {fields}}}");
+    let mut json = manifest::parse_value(&text).expect("YAML");
+    json["apiVersion"] = kind.api_version().into();
+    json["kind"] = kind.name().into();
+    Object::from_json(kind, json).expect("an object")
+}
+
+/// Node b has the destination `nas`, and would win by having the fewest claims.
+fn world_with_backups_on_b() -> World {
+    let mut world = World::default();
+    world.put(node("b")).put(node("c")).put(claim("other", "c"));
+    world.put(data_object(Kind::BackupDestination, "nas", "spec: {directory: {node: b, path: /backups}}"));
+    world
+}
+
+fn ranked(world: &World, claim: &Claim, preferred: &[&str]) -> String {
+    let group = Group::of(world, vec![claim.clone()]);
+    let search = Search { view: world, group: &group, ledger_of: &|_| None, wanted: "", except: "", preferred };
+    search.rank().nodes.join(" ")
+}
+
+#[test]
+fn the_node_with_the_backups_of_a_claim_comes_last() {
+    for (kind, fields, want) in [
+        (Kind::VolumeRestore, "spec: {destination: nas, claims: [{name: data}]}", "c b"),
+        (Kind::VolumeRestore, "spec: {destination: nas, claims: [{name: other}]}", "b c"),
+        (Kind::VolumeRestore, "spec: {destination: nas, claims: [{name: data}]}, status: {phase: Failed}", "b c"),
+        (Kind::BackupPlan, "spec: {destination: default, schedule: '@daily'}", "c b"),
+        (Kind::BackupPlan, "spec: {destination: offsite, schedule: '@daily'}", "b c"),
+        (Kind::BackupPlan, "spec: {destination: nas, schedule: '@daily', claims: [other]}", "b c"),
+        (Kind::ClusterBackupPlan, "spec: {destination: nas, schedule: '@daily'}", "c b"),
+        (Kind::ClusterBackupPlan, "spec: {destination: nas, schedule: '@daily', exclude: [{claim: data}]}", "b c"),
+    ] {
+        let mut world = world_with_backups_on_b();
+        world.put(data_object(kind, "job", fields));
+
+        assert_eq!(ranked(&world, &claim("data", "a"), &[]), want, "{kind} {fields}");
+        assert_eq!(shared_node_warning(&world, &claim("data", "b")).is_some(), want == "c b", "{kind} {fields}");
+        assert_eq!(shared_node_warning(&world, &claim("data", "c")), None);
+    }
+}
+
+#[test]
+fn the_node_with_the_backups_stays_preferred_only_for_its_data() {
+    let mut lost = claim("data", "b");
+    lost.mark_lost();
+
+    for (case, mut claim, volume, want) in [
+        ("the former node", claim("data", "a"), "emptyDir: {}", "c b"),
+        ("a lost directory", lost, "emptyDir: {}", "c b"),
+        ("a restore in place", claim("data", "b"), "emptyDir: {}", "b c"),
+        ("a standby copy", with_standby(claim("data", "a"), 0), "emptyDir: {}", "b c"),
+        ("a host path", claim("data", "a"), "hostPath: {path: /srv}", "b c"),
+    ] {
+        let backup = LastBackup { name: "manual".into(), destination: "nas".into(), time: at(0) };
+        claim.change_data(|data| data.backup = Some(backup));
+        let volumes = format!("[{{name: data, persistentVolumeClaim: {{claimName: data}}}}, {{name: v, {volume}}}]");
+        let mut world = world_with_backups_on_b();
+        world.put(data_object(Kind::Pod, "p", &format!("spec: {{volumes: {volumes}}}")));
+
+        assert_eq!(ranked(&world, &claim, &["b"]), want, "{case}");
     }
 }
 

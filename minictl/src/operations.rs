@@ -5,14 +5,14 @@ use std::io::IsTerminal;
 use std::time::Duration;
 
 use minipod_client::{ClientError, DeleteOptions, Query};
-use minipod_proto::data_kinds::{MoveSpec, Phase, Progress, Typed, VolumeMove, new_object};
+use minipod_proto::data_kinds::{MoveSpec, PLACEMENT_WARNING, Phase, Progress, Typed, VolumeMove, new_object};
 use minipod_proto::v1::{Node, Object, ObjectMeta, PersistentVolumeClaim};
 use minipod_proto::{Kind, Resource};
 use serde::de::IgnoredAny;
 use tokio::time::{Instant, sleep};
 
 use crate::connection::Connection;
-use crate::console::{ProgressLine, print_stderr};
+use crate::console::{ProgressLine, print_stderr, print_warning};
 use crate::error::{CliError, if_found};
 use crate::view::copying::{self, Speed};
 use crate::view::text;
@@ -119,13 +119,23 @@ pub async fn follow(
     };
     meter.line.clear();
     match ended {
-        Some(Some(object)) if progress(&object).phase == Phase::Succeeded => Ok(object),
+        Some(Some(object)) if progress(&object).phase == Phase::Succeeded => {
+            print_placement_warning(&object);
+            Ok(object)
+        }
         Some(Some(object)) => Err(failure(&object)),
         Some(None) => Err(CliError::Lost { what, why: "it was deleted before its end".to_owned() }),
         None => Err(CliError::failed(
             format!("timed out after {} s: {what} is {}", limit.timeout.as_secs(), meter.state),
             "the API server goes on with it; the same command waits for it again",
         )),
+    }
+}
+
+/// Prints the API server's warning about the node on which a move or a restore has left the data.
+pub fn print_placement_warning(operation: &Object) {
+    if let Some(warning) = operation.meta().annotations.get(PLACEMENT_WARNING) {
+        print_warning!("{warning}");
     }
 }
 

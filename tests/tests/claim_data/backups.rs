@@ -14,6 +14,7 @@ use minipod_tests::port::free_port;
 use minipod_tests::wait;
 
 use super::claims::{Keeper, other_node, two_nodes};
+use super::namespace_password::restore_with_saved_password;
 use super::repository::Destination;
 use super::user::{User, assert_has, both};
 
@@ -72,7 +73,7 @@ async fn a_namespace_is_saved_and_restored() {
     let tree = "cd /data; seq 200000 >numbers; chown 12:34 numbers; chmod 640 numbers; ln -s note link";
     web.shell(cluster, tree).await;
     let created = user.run("backup create");
-    assert_has(&both(&created), &["complete", "password"]);
+    assert_has(&both(&created), &["complete", "backup password --from default --cluster"]);
     let backup = text(&created.stdout).split(' ').nth(1).expect("the backup's name").to_owned();
     assert_has(&user.ok("backup list"), &[&backup]);
     damage_is_found_and_heals(&shop, &backup).await;
@@ -92,9 +93,15 @@ async fn a_namespace_is_saved_and_restored() {
     user.ok(&format!("backup restore {backup} --claim web --overwrite"));
     assert_eq!(web.read(cluster).await, "first");
 
+    // The next backup records the destination's node as the claim's, and the restore must still avoid it.
+    let backup_node = user.ok("get backupdestination default -o jsonpath={.spec.directory.node}");
+    let moved = both(&user.run("volume move web"));
+    assert_has(&moved, &["claim web moved", "warning: claim web and its backups in destination default are both on"]);
+    web.running(cluster).await;
+
     a_deleted_claim_is_saved_while_its_pod_runs(&shop);
     user.ok("delete namespace shop");
-    user.ok("backup restore latest");
+    restore_with_saved_password(user, &shop.destination, backup_node.trim());
     assert_eq!(web.shell(cluster, "cat /data/link; stat -c %u:%g:%a /data/numbers").await, "first\n12:34:640");
     assert_eq!(user.ok(COLOR).trim(), "red");
     assert_eq!(user.ok("get secret login -o jsonpath={.data.word}").trim(), "c2VzYW1l");

@@ -62,6 +62,8 @@ async fn a_whole_cluster_comes_back_on_other_machines() {
         }
     }
 
+    // The only node has the backups too.
+    shop.until_says("events --for pvc/web", &["OnBackupNode"]).await;
     assert_eq!(Keeper::of(&new, &shop, "web").await.read(&new).await, "of the later backup");
     assert_eq!(Keeper::pod(&new, &admin, "bare").await.read(&new).await, "of the bare pod");
     assert_eq!(Keeper::pod(&new, &admin, "copied").await.read(&new).await, "of the standby copy");

@@ -12,16 +12,20 @@
 //! | `begin.rs`, `restore.rs` | check the request, and open the source |
 //! | `choice.rs`, `images.rs` | choose the node, and bring the images there |
 //! | `source.rs` | fills the new directories: from a node, a standby copy, a backup or a replaced copy |
+//! | `verify.rs` | verifies a standby copy before it replaces good data |
 //! | `switch.rs` | the steps from the hold to the commit |
+//! | `placement.rs` | warns if the data ends up on the node with its backups |
 //! | `status.rs` | shows the progress |
 
 mod begin;
 mod choice;
 mod images;
+mod placement;
 mod restore;
 mod source;
 mod status;
 mod switch;
+mod verify;
 
 use std::{
     sync::Arc,
@@ -76,7 +80,13 @@ pub async fn run(cluster: &Arc<Cluster>, object: &Object) -> Attempt<()> {
         care::after_damage(cluster, spec, &status.meta.namespace, parts.clone());
     }
     match outcome {
-        Ok(Some(message)) => status.finish(cluster, Phase::Succeeded, message).await,
+        Ok(Some(message)) => {
+            // A second run of the job could repeat a restore, so a lost warning must not keep it from finishing.
+            if let Err(setback) = placement::warn_of_shared_node(cluster, &status).await {
+                tracing::warn!(name = status.meta.name, reason = setback.message(), "a warning is not recorded");
+            }
+            status.finish(cluster, Phase::Succeeded, message).await
+        }
         Ok(None) => upkeep::delete(cluster, status.kind, &status.meta).await,
         Err(message) => {
             let reason = if status.kind == Kind::VolumeMove { "MoveFailed" } else { "RestoreFailed" };

@@ -2,9 +2,11 @@
 
 pub mod agenda;
 pub mod author;
+pub mod backup_nodes;
 pub mod content;
 pub mod disk;
 pub mod group;
+pub mod idle;
 pub mod images;
 pub mod location;
 pub mod plan;
