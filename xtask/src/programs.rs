@@ -31,6 +31,7 @@ const STARTED_BY_TESTS: &[(&str, &str, &[&str])] = &[
     ("tests", "", OF_CLUSTER),
     ("tests", "", &["minipod-store"]),
     ("tests", "chaos", &["minipod-apiserver-failpoints", "minipod-nodeagent-failpoints"]),
+    ("tests", "compose", &["minipod"]),
     ("tests", "install", &["minipod"]),
     ("tests/operator", "", OF_CLUSTER),
 ];

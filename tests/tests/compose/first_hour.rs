@@ -1,14 +1,23 @@
 //! Runs the commands of docs/guides/first-hour.md, and checks what their comments promise. The blocks of the form
 //! `console` install machines, which tests/tests/install does. Here the machines `b` and `c` are cordoned until their
-//! section.
+//! section. The last machine, `d`, has a real systemd, because `backup recover` starts services.
+
+#[path = "../install/machine.rs"]
+#[allow(dead_code, reason = "the tests of the installation use the rest")]
+mod machine;
+#[path = "../install/unpacked.rs"]
+mod unpacked;
 
 use minictl::local::{NodeOptions, Options};
 use minipod_tests::cluster::{Cluster, bin_dir, example};
 use minipod_tests::wait;
 
+use self::machine::Network;
 use crate::manual::shell::Shell;
 
 const PAGE: &str = include_str!("../../../docs/guides/first-hour.md");
+/// The section from which on the commands run on the machine `d`.
+const TOTAL_LOSS: &str = "\n## 7. Lose all machines\n";
 
 /// podman with a storage of its own.
 const ENGINE: &str = r#"#!/bin/sh
@@ -29,16 +38,16 @@ printf 'FROM localhost/busybox:1.37\nCOPY root /\n' >Dockerfile
 ../engine build --tag docker.io/library/redis:7 .
 ../engine save docker.io/library/redis:7 | minictl image load -"#;
 
-fn blocks(language: &str) -> impl Iterator<Item = &'static str> {
+fn blocks(text: &'static str, language: &str) -> impl Iterator<Item = &'static str> {
     let start = format!("{language}\n");
-    PAGE.split("```").skip(1).step_by(2).filter_map(move |block| block.strip_prefix(&start))
+    text.split("```").skip(1).step_by(2).filter_map(move |block| block.strip_prefix(&start))
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn the_commands_of_the_first_hour_work() {
     let files = ["compose.yaml", "compose.prod.yaml"].map(|name| example(&format!("first-hour/{name}")));
     let without_heading = files.each_ref().map(|file| file.split_once('\n').expect("a comment").1);
-    assert_eq!(Vec::from_iter(blocks("yaml")), without_heading);
+    assert_eq!(Vec::from_iter(blocks(PAGE, "yaml")), without_heading);
 
     let nodes = ["a", "b", "c"].map(|name| NodeOptions::with_memory(name, "8Gi")).into();
     let apiserver_flags = vec!["--node-grace=8s".to_owned()];
@@ -50,7 +59,8 @@ async fn the_commands_of_the_first_hour_work() {
 
     let [first, second] = [0, 1].map(|node| cluster.local.names().node_ip(node).to_string());
     let mut promises = 0;
-    for line in blocks("sh").flat_map(str::lines) {
+    let (before_the_loss, after_the_loss) = PAGE.split_once(TOTAL_LOSS).expect("the section");
+    for line in blocks(before_the_loss, "sh").flat_map(str::lines) {
         let line = line.replace("192.0.2.1", &first).replace("192.0.2.2", &second);
         let line = line.replace("/mnt/backups", "$HOME/backups").replace("/usr/share/minipod", "deploy");
         let (command, promise) = line.split_once(" # ").unwrap_or((&line, ""));
@@ -74,9 +84,42 @@ async fn the_commands_of_the_first_hour_work() {
         }
         promises += usize::from(!promise.is_empty());
     }
-    assert_eq!(promises, 12);
+    assert_eq!(promises, 14);
     let images = shell.output_of("minictl get pods -n visits -o 'jsonpath={.items[*].spec.containers[*].image}'");
     assert!(images.contains("minipod.local/visits-web@sha256:"), "{images}");
     shell.output_of("minictl wait deployment/web -n visits '--for=jsonpath={.status.readyReplicas}=3' --timeout=80s");
     cluster.local.stop().expect("taken down");
+
+    recover_on_a_new_machine(&shell, after_the_loss);
+}
+
+/// The machine gets only the backups and the password. No registry has the images of the app.
+fn recover_on_a_new_machine(shell: &Shell, section: &'static str) {
+    let downloads = unpacked::downloads();
+    let network = Network::new(downloads.path());
+    let machine = unpacked::installed(&network, "d", 4);
+    shell.output_of(&format!("cp -a backups {}", machine.path("/mnt/backups").display()));
+    machine.write("/root/password.txt", &shell.output_of("cat visits/password.txt"));
+
+    let home = shell.output_of("pwd");
+    let mut promises = 0;
+    for line in blocks(section, "sh").flat_map(str::lines) {
+        let line = line.replace("192.0.2.4", "10.0.0.4");
+        let (command, promise) = line.split_once(" # ").unwrap_or((&line, ""));
+
+        if command.starts_with("curl") {
+            // The visitor is outside of the machine, and still trusts the lost cluster's certificate authority.
+            let options = "--fail --silent --show-error --noproxy '*' --max-time 10 --output ../answer";
+            let retries = "--retry 60 --retry-delay 1 --retry-all-errors";
+            network.run_on_router(&format!("cd {}/visits; {command} {options} {retries}", home.trim()));
+            assert_eq!(shell.output_of("cat answer").trim(), promise);
+        } else {
+            let printed = machine.run(command);
+            assert!(printed.contains(promise), "{line}: {printed}");
+        }
+        promises += usize::from(!promise.is_empty());
+    }
+    assert_eq!(promises, 3);
+
+    machine.run("minictl get clusterbackupplan nightly; minictl backup create --cluster");
 }

@@ -5,10 +5,7 @@ use std::fs;
 use crate::machine::{Machine, Network};
 use crate::page::{self, Page};
 use crate::switch_off;
-
-/// The nodes have no other registry. They share their disk with the host, so a full disk must not end their pods.
-pub const AGENT_OPTIONS: &str = "MINIPOD_FLAGS=\"--registry-mirror=docker.io=http://10.0.0.254:5000 \
-    --eviction-hard=memory.available<50Mi --image-gc-high-threshold=100\"\n";
+use crate::unpacked::AGENT_OPTIONS;
 
 pub fn run(page: &Page, network: &Network) {
     let (mut one, mut two) = (Machine::new(network, "one", 1), Machine::new(network, "two", 2));

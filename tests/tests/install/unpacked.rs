@@ -6,8 +6,11 @@ use std::path::Path;
 use minipod_tests::cluster::{bin_dir, image};
 use tempfile::TempDir;
 
-use crate::cluster::AGENT_OPTIONS;
-use crate::machine::{self, Machine, Network};
+use super::machine::{self, Machine, Network};
+
+/// The nodes have no other registry. They share their disk with the host, so a full disk must not end their pods.
+pub const AGENT_OPTIONS: &str = "MINIPOD_FLAGS=\"--registry-mirror=docker.io=http://10.0.0.254:5000 \
+    --eviction-hard=memory.available<50Mi --image-gc-high-threshold=100\"\n";
 
 /// The files that the network of an [`installed`] machine must offer.
 pub fn downloads() -> TempDir {
