@@ -8,6 +8,7 @@ mod alarms;
 mod claim_data;
 mod cli;
 mod compose;
+mod deletion;
 mod gateway;
 mod gone_pods;
 mod help;

@@ -199,6 +199,11 @@ async fn save_with(
     match checked.await {
         Ok(contents) => Ok(SavedDestination { verb, contents }),
         Err(error) => {
+            if matches!(&error, CliError::Client(error) if error.is_already_exists()) {
+                // Another command has created the destination meanwhile, and relies on the new objects.
+                changes.retain(|change| change.before.is_some());
+            }
+
             for change in changes.iter().rev() {
                 if let Err(error) = undo(connection, change).await {
                     print_warning!("a change stays: {error}");

@@ -1,0 +1,150 @@
+//! Commands that delete or overwrite objects must spare those that only resemble their own.
+
+use std::io::Write as _;
+use std::process::Stdio;
+use std::time::{Duration, Instant};
+
+use minipod_client::fake::Fake;
+use minipod_proto::v1::{Object, Secret};
+use minipod_proto::{Kind, Resource, manifest};
+
+use crate::support::{PATIENCE, command, fake, fake_pod, minictl, ok, pod, ran};
+
+/// The fake API server sends nothing to this URL.
+const ADD_ALARM: [&str; 7] = ["alarms", "add", "phone", "https://alerts.invalid/new", "--format", "ntfy", "--no-test"];
+const ALARM_SECRET: &str = "kube-system/alarm-phone";
+
+fn put(fake: &Fake, kind: Kind, key: &str, fields: &str) {
+    let (namespace, name) = key.split_once('/').unwrap_or(("", key));
+    let metadata = format!("{{namespace: '{namespace}', name: {name}}}");
+    let yaml = format!("{{apiVersion: {}, kind: {kind}, metadata: {metadata}, {fields}}}", kind.api_version());
+
+    fake.put(Object::from_json(kind, manifest::parse_value(&yaml).expect("YAML")).expect("an object"));
+}
+
+async fn until(holds: impl Fn() -> bool) {
+    let deadline = Instant::now() + PATIENCE;
+    while !holds() {
+        assert!(Instant::now() < deadline, "minictl has not made the expected call");
+        tokio::time::sleep(Duration::from_millis(5)).await;
+    }
+}
+
+#[tokio::test]
+async fn delete_spares_similar_names_kinds_and_namespaces() {
+    let fake = fake().await;
+    let objects = [
+        (Kind::PersistentVolumeClaim, "default/db"),
+        (Kind::PersistentVolumeClaim, "default/db-2"),
+        (Kind::PersistentVolumeClaim, "default-2/db"),
+        (Kind::Secret, "default/db"),
+    ];
+    for (kind, key) in objects {
+        put(&fake, kind, key, "");
+    }
+
+    for (choice, surviving) in [("db", [false, true, true, true]), ("--all", [false, false, true, true])] {
+        ok(&minictl(&fake, &["delete", "pvc", choice]).await);
+        assert_eq!(objects.map(|(kind, key)| fake.stored(kind, key).is_some()), surviving, "{choice}");
+    }
+}
+
+#[tokio::test]
+async fn run_rm_spares_a_new_pod_of_the_same_name() {
+    let fake = fake().await;
+    fake.log("default/job/job", "");
+    let replace_pod = async {
+        until(|| fake.stored(Kind::Pod, "default/job").is_some()).await;
+
+        let mut successor = pod("job");
+        successor.meta_mut().uid = "successor".into();
+        successor.status_mut().phase = "Succeeded".into();
+        fake.put(successor);
+    };
+
+    let words = ["run", "job", "--image=x", "-i", "--rm", "--restart=Never"];
+    let (result, ()) = tokio::join!(minictl(&fake, &words), replace_pod);
+
+    assert_eq!(fake.calls("delete"), 1, "{}", result.stderr);
+    assert_eq!(fake_pod(&fake, "job").await.uid(), "successor");
+}
+
+#[tokio::test]
+async fn a_drain_spares_empty_dirs_and_similar_nodes() {
+    let fake = fake().await;
+    for (key, node) in [("default/here", "node-a"), ("default/there", "node-a2")] {
+        put(&fake, Kind::Pod, key, &format!("spec: {{nodeName: {node}, volumes: [{{name: v, emptyDir: {{}}}}]}}"));
+    }
+
+    let refused = minictl(&fake, &["drain", "node-a"]).await;
+    assert!(refused.stderr.contains("--delete-emptydir-data"), "{}", refused.stderr);
+    assert_eq!(fake.calls("evict"), 0);
+
+    let stop_pod = async {
+        until(|| fake.calls("delete") > 0).await;
+        fake.remove(Kind::Pod, "default/here");
+    };
+    let (drained, ()) = tokio::join!(minictl(&fake, &["drain", "node-a", "--delete-emptydir-data"]), stop_pod);
+
+    ok(&drained);
+    assert!(!fake_pod(&fake, "there").await.is_terminating());
+}
+
+#[tokio::test]
+async fn alarms_add_spares_a_foreign_secret_of_the_same_name() {
+    for (data, other_targets_secret, is_replaced) in [
+        ("url: eA==, password: eA==", "other", false),
+        ("token: eA==", "other", false),
+        ("url: eA==", "alarm-phone", false),
+        ("url: eA==", "other", true),
+    ] {
+        let fake = fake().await;
+        put(&fake, Kind::Secret, ALARM_SECRET, &format!("data: {{{data}}}"));
+        put(&fake, Kind::AlarmTarget, "chat", &format!("spec: {{format: Slack, secretName: {other_targets_secret}}}"));
+        let before = fake.stored(Kind::Secret, ALARM_SECRET);
+
+        let added = minictl(&fake, &ADD_ALARM).await;
+
+        assert_eq!(added.code == Some(0), is_replaced, "{data}: {}", added.stderr);
+        assert_eq!(fake.stored(Kind::Secret, ALARM_SECRET) != before, is_replaced, "{data}");
+    }
+}
+
+#[tokio::test]
+async fn alarms_remove_spares_a_secret_with_other_keys() {
+    let fake = fake().await;
+    put(&fake, Kind::Secret, ALARM_SECRET, "data: {url: eA==, password: eA==}");
+    put(&fake, Kind::AlarmTarget, "phone", "spec: {format: Slack, secretName: alarm-phone}");
+
+    ok(&minictl(&fake, &ADD_ALARM).await);
+    let removed = minictl(&fake, &["alarms", "remove", "phone"]).await;
+
+    assert_eq!(ok(&removed), format!("alarmtarget/phone deleted; the Secret {ALARM_SECRET} stays\n"));
+    let secret = Secret::try_from(fake.stored(Kind::Secret, ALARM_SECRET).expect("it stays")).expect("a Secret");
+    assert_eq!(&secret.data["password"][..], b"x");
+}
+
+#[tokio::test]
+async fn a_failed_destination_spares_one_created_meanwhile() {
+    let fake = fake().await;
+    let mut define = command(&fake.url(), &["backup", "destination", "new", "--s3", "https://s3.invalid/bucket"]);
+    // minictl looks for the destination, and then waits for the CA until the test closes its input.
+    define.envs([("AWS_ACCESS_KEY_ID", "a"), ("AWS_SECRET_ACCESS_KEY", "b"), ("AWS_CA_BUNDLE", "/dev/stdin")]);
+    let mut child = define.stdin(Stdio::piped()).spawn().expect("minictl starts");
+
+    // This is more than a pipe holds, so the write returns only when minictl reads.
+    let ca = vec![b'\n'; (1 << 20) + 1];
+    let mut input = child.stdin.take().expect("piped");
+    let written = tokio::task::spawn_blocking(move || input.write_all(&ca).map(|()| input));
+    let input = written.await.expect("no panic").expect("minictl reads the CA");
+
+    put(&fake, Kind::BackupDestination, "new", "spec: {directory: {node: node-a, path: /b}}");
+    drop(input);
+
+    let output = tokio::task::spawn_blocking(move || child.wait_with_output()).await.expect("no panic");
+    let refused = ran(output.expect("minictl exits"));
+
+    assert!(refused.stderr.contains("is not saved"), "{}", refused.stderr);
+    assert!(fake.stored(Kind::BackupDestination, "new").is_some());
+    assert_eq!(fake.calls("delete"), 0, "the Secret with the password must stay too");
+}
