@@ -9,6 +9,7 @@ use std::time::{Duration, Instant, SystemTime};
 
 use futures_util::future::BoxFuture;
 use minipod_component_base::backoff::Backoff;
+use minipod_component_base::ip;
 use minipod_fs::replace::{Fsync, ReadableBy, replace, sync_parent};
 use minipod_identity::authority::signing_request;
 use minipod_identity::credentials::Credentials;
@@ -17,7 +18,7 @@ use minipod_identity::kubeconfig::{Kubeconfig, KubeconfigError};
 use minipod_identity::tls::{TlsError, Trust};
 use minipod_identity::{Certificate, KeyAndCertificate};
 use minipod_proto::v1::identities_client::IdentitiesClient;
-use minipod_proto::v1::{JoinRequest, JoinResponse, RenewRequest, SharedFilesResponse};
+use minipod_proto::v1::{JoinRequest, JoinResponse, JoiningMachine, RenewRequest, SharedFilesResponse};
 use tonic::transport::{Channel, Endpoint};
 use tonic::{Code, Status};
 
@@ -105,7 +106,15 @@ impl DaemonLogin {
     /// # Errors
     /// As [`DaemonLogin::open`].
     pub async fn join(path: &Path, token: &JoinToken, name: &str) -> Result<(), JoinError> {
-        let (key, answer) = request_certificate(path, token, name, false).await?;
+        DaemonLogin::join_as(path, token, name, this_machine()).await
+    }
+
+    /// As [`DaemonLogin::join`], for a caller that knows more about the machine than [`this_machine`] does.
+    ///
+    /// # Errors
+    /// As [`DaemonLogin::open`].
+    pub async fn join_as(path: &Path, token: &JoinToken, name: &str, joining: JoiningMachine) -> Result<(), JoinError> {
+        let (key, answer) = request_certificate(path, token, name, false, joining).await?;
         let JoinResponse { certificate, authority, .. } = answer.response;
         let servers = urls_like(&token.servers, &answer.server);
         write(
@@ -228,7 +237,20 @@ pub async fn cluster_keys(
     token: &JoinToken,
     wants_member: bool,
 ) -> Result<(SharedFilesResponse, Vec<String>), JoinError> {
-    let answer = request_certificate(&dir.join("join"), token, "", wants_member).await?.1.response;
+    cluster_keys_as(dir, token, wants_member, this_machine()).await
+}
+
+/// As [`cluster_keys`]. The cluster also checks and reserves the member's name in `joining`.
+///
+/// # Errors
+/// As [`DaemonLogin::open`].
+pub async fn cluster_keys_as(
+    dir: &Path,
+    token: &JoinToken,
+    wants_member: bool,
+    joining: JoiningMachine,
+) -> Result<(SharedFilesResponse, Vec<String>), JoinError> {
+    let answer = request_certificate(&dir.join("join"), token, "", wants_member, joining).await?.1.response;
     let other = "the token is not for an API server; make one: minictl token create --for=apiserver";
     Ok((answer.shared.ok_or_else(|| JoinError::Refused(other.to_owned()))?, answer.store_peers))
 }
@@ -239,12 +261,40 @@ pub async fn cluster_keys(
 /// # Errors
 /// When the cluster refuses the token, or no API server answers.
 pub async fn examine(token: &JoinToken) -> Result<JoinResponse, JoinError> {
-    let request = JoinRequest {
-        token: token.bootstrap.to_string(),
-        dry_run: true,
-        knows_machine_tokens: true,
-        ..JoinRequest::default()
-    };
+    dry_run(token, JoinRequest::default()).await
+}
+
+/// Checks that no other machine has the names that a new API server wants. Changes nothing, and does not use the token.
+/// `login` is the file beside which the server keeps its machine id. API servers of version 0.1.2 accept all names.
+///
+/// # Errors
+/// When a name is taken, and as [`examine`].
+pub async fn check_names(login: &Path, token: &JoinToken, joining: JoiningMachine) -> Result<(), JoinError> {
+    let machine = saved_machine_id(login).unwrap_or_default();
+    let request = JoinRequest { machine, joining: Some(joining), ..JoinRequest::default() };
+
+    dry_run(token, request).await.map(drop)
+}
+
+/// Describes this machine by the addresses of its interfaces.
+#[must_use]
+pub fn this_machine() -> JoiningMachine {
+    let hosts = ip::interface_addresses().iter().map(ToString::to_string).collect();
+
+    JoiningMachine { hosts, ..JoiningMachine::default() }
+}
+
+/// The secret id with which the daemon with this kubeconfig file has joined. `None` if it has never tried to.
+#[must_use]
+pub fn saved_machine_id(login: &Path) -> Option<String> {
+    let id = std::fs::read_to_string(login.with_extension("machine")).ok()?;
+
+    Some(id.trim().to_owned())
+}
+
+async fn dry_run(token: &JoinToken, request: JoinRequest) -> Result<JoinResponse, JoinError> {
+    let request =
+        JoinRequest { token: token.bootstrap.to_string(), dry_run: true, knows_machine_tokens: true, ..request };
     let answer = ask_each(token, &request).await?.map_err(|problems| JoinError::Unreachable(problems.join("; ")))?;
     Ok(answer.response)
 }
@@ -271,6 +321,7 @@ async fn request_certificate(
     token: &JoinToken,
     name: &str,
     wants_member: bool,
+    joining: JoiningMachine,
 ) -> Result<(String, JoinAnswer), JoinError> {
     let (name, machine) = (name.to_owned(), machine_id(path)?);
     let (key, signing_request) = signing_request()?;
@@ -280,6 +331,7 @@ async fn request_certificate(
         name,
         machine,
         wants_member,
+        joining: Some(joining),
         ..JoinRequest::default()
     };
     let mut pauses = Backoff::new(JOIN_BACKOFF.0, JOIN_BACKOFF.1);

@@ -95,7 +95,7 @@ pub async fn remove(servers: &[Client], leaving: &StoreMember) -> Result<Vec<Sto
     let reasons: Vec<String> = errors.iter().map(ClientError::to_string).collect();
     Err(CliError::usage(
         format!("member {} stays in the store: {}", leaving.name, reasons.join("; ")),
-        format!("run on another API server: minictl node remove {}", leaving.name),
+        format!("run on another API server: minictl store member remove {:x}", leaving.id),
     ))
 }
 

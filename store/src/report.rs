@@ -27,6 +27,7 @@ impl From<MemberStatus> for StoreMemberStatus {
             quota_bytes: status.quota_bytes,
             alarms: alarms.map(|alarm| StoreAlarm { member_id: alarm.member_id, kind: alarm.kind }).collect(),
             problems: status.problems,
+            machine_addresses: Vec::new(),
         }
     }
 }

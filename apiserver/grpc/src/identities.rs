@@ -9,7 +9,7 @@ use minipod_apiserver_auth::{
     reviews::Review,
     tokens::WantedToken,
 };
-use minipod_apiserver_cache::{NodeIdentity, entry::CachedObject};
+use minipod_apiserver_cache::entry::CachedObject;
 use minipod_apiserver_members::Members;
 use minipod_apiserver_nodes::stages;
 use minipod_apiserver_pki::{Pki, PkiSlot};
@@ -41,7 +41,7 @@ use minipod_proto::{
 use prost::Message;
 use tonic::{Request, Response, Status};
 
-use crate::daemon_logins::Signing;
+use crate::{daemon_logins::Signing, machine_names::NameCheck};
 
 /// Validity of a join token if the request names none, seconds.
 const DAY_S: i64 = 86_400;
@@ -113,6 +113,9 @@ impl IdentitiesApi {
         {
             return Err(refused(&SERVER_NEEDS_UPGRADE));
         }
+        if daemon.is_api_server() {
+            self.name_check(request, seen).preflight().await?;
+        }
         Ok(JoinResponse {
             daemon: daemon.name().to_owned(),
             no_member_reason: self.members.growth().err().unwrap_or_default().to_owned(),
@@ -123,7 +126,12 @@ impl IdentitiesApi {
 
     /// Records in the store that a machine uses the join token. Returns the daemon that the token is for, and the
     /// machine's certificate.
-    async fn use_token(&self, request: &JoinRequest, signing: &Signing<'_>) -> Result<(Daemon, String), Status> {
+    async fn use_token(
+        &self,
+        request: &JoinRequest,
+        signing: &Signing<'_>,
+        names: &NameCheck<'_>,
+    ) -> Result<(Daemon, String), Status> {
         let token: BootstrapToken = request.token.parse().map_err(|error| refused(&error))?;
         if request.machine.is_empty() || request.machine.len() > 64 {
             return Err(Status::invalid_argument("machine: want an id of 1 to 64 characters"));
@@ -142,12 +150,22 @@ impl IdentitiesApi {
                 Daemon::Scheduler => signing.for_daemon(SCHEDULER, "", YEAR)?,
                 // Agents and schedulers send a name, and they must not get the rights of an API server.
                 Daemon::Machine if !request.name.is_empty() => return Err(refused(&MACHINE_NEEDS_MINICTL)),
-                Daemon::ApiServer | Daemon::Machine => signing.for_daemon("system:apiserver", MASTERS, YEAR)?,
+                Daemon::ApiServer | Daemon::Machine => {
+                    guards.extend(names.check_member().await?);
+                    writes.extend(names.reservation());
+                    signing.for_daemon("system:apiserver", MASTERS, YEAR)?
+                }
                 Daemon::Node => {
-                    let (mut identity, unchanged) = self.claim_node(request, !changed).await?;
+                    let (mut identity, unchanged) = names.check_node(&request.name, &request.machine).await?;
+                    // A used token must not give a machine a second name, or the name of its deleted node.
+                    if identity.machine != request.machine && !changed {
+                        return Err(refused(&USED));
+                    }
+
+                    identity.machine.clone_from(&request.machine);
                     let (pem, parsed) = signing.for_node(&request.name, &identity)?;
                     identity.use_key(&parsed.key_hash, parsed.issued_us());
-                    guards.push(unchanged);
+                    guards.extend(unchanged);
                     writes.push(KeyWrite::Put(keys::node_identity(&request.name), identity.encode_to_vec()));
                     pem
                 }
@@ -159,24 +177,8 @@ impl IdentitiesApi {
         Err(Status::unavailable("many machines use the join token at this moment; try again"))
     }
 
-    /// Checks that no other machine owns the node's name. Returns the record that reserves the name for this machine,
-    /// and the guard for writing it. `is_repeated`: the machine has used the token before.
-    async fn claim_node(&self, request: &JoinRequest, is_repeated: bool) -> Result<(NodeIdentity, Guard), Status> {
-        let JoinRequest { name: node, machine, .. } = request;
-        keys::object_key(Kind::Node, "", node)?;
-        let (mut record, unchanged) = NodeIdentity::read(&self.chain.registry.storage, node).await?;
-        if record.machine != *machine && !record.machine.is_empty() {
-            return Err(Status::already_exists(format!(
-                "another machine is node {node} already; choose another --name, or remove the old node first: \
-                 minictl node remove {node}"
-            )));
-        }
-        // A used token must not give a machine a second name, or the name of its deleted node.
-        if record.machine != *machine && is_repeated {
-            return Err(refused(&USED));
-        }
-        record.machine.clone_from(machine);
-        Ok((record, unchanged))
+    fn name_check<'a>(&'a self, request: &'a JoinRequest, seen: Option<SocketAddr>) -> NameCheck<'a> {
+        NameCheck::new(&self.chain.registry, &self.members, request, seen.map(|address| address.ip()))
     }
 
     /// Makes a token that ends with the pod. The empty audience is the API server, and 0 seconds are the default.
@@ -384,7 +386,7 @@ impl IdentitiesApi {
             growth = Some(self.members.growth().map_err(Status::failed_precondition)?);
         }
         let signing = Signing { authority: &pki.authority, request: &request.signing_request };
-        let (daemon, certificate) = self.use_token(&request, &signing).await?;
+        let (daemon, certificate) = self.use_token(&request, &signing, &self.name_check(&request, seen)).await?;
         let shared = daemon.is_api_server().then(|| self.pki.shared());
         let store_peers = match growth {
             Some(growth) => growth.admit(&pki.shared.authority_key).await.map_err(|error| {

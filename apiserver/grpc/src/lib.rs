@@ -14,6 +14,7 @@ pub mod identities;
 pub mod images;
 pub mod inspections;
 pub mod kept_logs;
+mod machine_names;
 pub mod node_images;
 pub mod node_pages;
 pub mod node_volumes;

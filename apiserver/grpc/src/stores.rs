@@ -2,7 +2,7 @@
 
 use std::{pin::Pin, sync::Arc};
 
-use minipod_apiserver_members::{Members, peers::OLDER};
+use minipod_apiserver_members::{Members, growth::Growth, peers::OLDER};
 use minipod_apiserver_storage::error::ApiError;
 use minipod_apiserver_write::registry::Registry;
 use minipod_component_base::grpc_service;
@@ -13,6 +13,8 @@ use minipod_proto::v1::{
 use minipod_store::replica::run::with_causes;
 use tokio_stream::Stream;
 use tonic::{Request, Response, Status};
+
+use crate::machine_names;
 
 /// The services Stores and StoreAdmin.
 #[derive(Clone)]
@@ -87,7 +89,17 @@ impl StoresApi {
         &self,
         request: Request<StoreRemoveMemberRequest>,
     ) -> Result<Response<StoreMembers>, Status> {
+        let before = self.members.growth().map(Growth::named_members).unwrap_or_default();
         let members = self.members.remove(&request.into_inner().member).await?;
+
+        let mut removed_urls: Vec<String> = before.into_iter().flat_map(|member| member.urls).collect();
+        removed_urls.retain(|url| members.iter().all(|member| !member.peer_urls.contains(url)));
+        if !removed_urls.is_empty()
+            && let Err(error) = machine_names::release(&self.registry.storage, &removed_urls).await
+        {
+            tracing::warn!(%error, "the name of the removed member may stay reserved for two minutes");
+        }
+
         Ok(Response::new(StoreMembers { members }))
     }
 }

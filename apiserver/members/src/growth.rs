@@ -168,6 +168,17 @@ impl Seat {
     }
 }
 
+/// A member, for the check that a name is free.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct NamedMember {
+    /// Empty until the member has started.
+    pub name: String,
+    /// The URLs at which the other members reach it.
+    pub urls: Vec<String>,
+    /// Whether it runs in this process.
+    pub is_own: bool,
+}
+
 /// An open store that can get more members.
 pub struct Growth {
     seat: Seat,
@@ -203,6 +214,19 @@ impl Growth {
         let status = Routes::new(StorePeersServer::new(PeersApi(self.status.clone())));
         tokio::spawn(self.server.clone().serve(listener, status));
         tokio::spawn(note_others(self.replica.clone(), self.seat.dir.clone()));
+    }
+
+    /// The name and the URLs of each member. A lone member appears as it will once another one joins.
+    pub fn named_members(&self) -> Vec<NamedMember> {
+        let own_id = self.replica.identity().member_id;
+        let MemberRecord { name, url, .. } = &self.seat.record;
+        let own = NamedMember { name: name.clone(), urls: vec![url.clone()], is_own: true };
+
+        let others = self.replica.members().into_iter().filter(|member| member.id != own_id);
+        others
+            .map(|member| NamedMember { name: member.name, urls: member.peer_urls, is_own: false })
+            .chain([own])
+            .collect()
     }
 
     /// Makes this member reachable for a new one, and returns the URLs of all members that vote.

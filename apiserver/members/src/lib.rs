@@ -172,7 +172,7 @@ impl Members {
         let mut replies: Vec<(QueryTarget, Answer)> = own
             .into_iter()
             .map(|(address, reply)| {
-                let reply = reply.map(|reply| (reply.member_id, reply.into()));
+                let reply = reply.map(|reply| (reply.member_id, self.status_message(reply)));
                 (QueryTarget::Address(address), reply.map_err(|error| with_causes(&error)))
             })
             .collect();
@@ -187,6 +187,10 @@ impl Members {
             );
         }
         Ok(join_answers(known, replies))
+    }
+
+    fn status_message(&self, status: MemberStatus) -> v1::StoreMemberStatus {
+        if self.is_own() { peers::with_machine_addresses(status) } else { status.into() }
     }
 
     /// The hash of each member's content up to a revision, or the reason why the member has given none. `members` is

@@ -4,13 +4,13 @@
 use std::time::Duration;
 
 use minipod_apiserver_tunnels::relay::Dialer;
-use minipod_component_base::grpc_service;
+use minipod_component_base::{grpc_service, ip};
 use minipod_proto::v1::{
     InspectMembersRequest, MemberHash, StoreMember, StoreMemberStatus, StorePeerStatusRequest,
     store_peers_client::StorePeersClient, store_peers_server::StorePeers,
 };
 use minipod_store::{
-    remote::{Known, Remote},
+    remote::{Known, MemberStatus, Remote},
     replica::run::with_causes,
 };
 use tonic::{Code, Request, Response, Status, transport::Channel};
@@ -92,6 +92,13 @@ pub async fn hash_of(member: &Remote, revision: i64) -> Result<MemberHash, Strin
     Ok(MemberHash { hash: found.hash, compacted: found.compacted, ..MemberHash::default() })
 }
 
+/// The status of the member in this process. By the addresses, `minictl node remove` finds the member of a node.
+pub(crate) fn with_machine_addresses(status: MemberStatus) -> StoreMemberStatus {
+    let machine_addresses = ip::interface_addresses().iter().map(ToString::to_string).collect();
+
+    StoreMemberStatus { machine_addresses, ..status.into() }
+}
+
 /// Answers other API servers with the status and the hash of the member in this process.
 pub struct PeersApi(pub Remote);
 
@@ -106,7 +113,11 @@ impl PeersApi {
     async fn status(&self, _: Request<StorePeerStatusRequest>) -> Result<Response<StoreMember>, Status> {
         let member_status = self.0.status().await.map_err(|error| Status::unavailable(with_causes(&error)))?;
         let id = member_status.member_id;
-        Ok(Response::new(StoreMember { id, status: Some(member_status.into()), ..StoreMember::default() }))
+        Ok(Response::new(StoreMember {
+            id,
+            status: Some(with_machine_addresses(member_status)),
+            ..StoreMember::default()
+        }))
     }
 
     async fn hash(&self, request: Request<InspectMembersRequest>) -> Result<Response<MemberHash>, Status> {

@@ -1,13 +1,15 @@
 //! `--join`: an additional API server gets the cluster's keys with a join token, before its store starts.
 
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use minipod_apiserver_members::growth::{MemberRecord, has_log};
 use minipod_apiserver_pki::Directory;
 use minipod_client::{Servers, daemon};
 use minipod_identity::{join::JoinToken, tls::fingerprint};
+use minipod_proto::v1::JoiningMachine;
+use minipod_store::members::host_and_port;
 
-use super::{Config, StoreAt};
+use super::{Config, StartError, StoreAt, advertise, store};
 
 /// The flags with which an API server joins a cluster.
 #[derive(Debug, clap::Args)]
@@ -27,6 +29,10 @@ pub struct JoinFlags {
     /// The API servers to ask for the keys, https://HOST:PORT [default: those in the token].
     #[arg(long, value_name = "URL", requires = "join")]
     server: Option<Servers>,
+    /// The kubeconfig file of this machine's node agent. With it, a joining server may have the name of that node even
+    /// if the cluster knows the node at another address.
+    #[arg(long, env = "MINIPOD_NODE_KUBECONFIG", value_name = "FILE")]
+    node_kubeconfig: Option<PathBuf>,
 }
 
 impl JoinFlags {
@@ -34,8 +40,8 @@ impl JoinFlags {
     /// Does nothing without a token, or if the server already has the keys. Waits until an API server answers.
     ///
     /// # Errors
-    /// When the cluster refuses the token, the data directory belongs to another cluster, or a file cannot be read or
-    /// written.
+    /// When the cluster refuses the token or the name, the data directory belongs to another cluster, or a file cannot
+    /// be read or written.
     pub async fn join_cluster(&self, config: &Config) -> Result<(), Box<dyn std::error::Error + Send + Sync>> {
         let Some(token) = &self.join else { return Ok(()) };
         let directory = Directory(config.pki.dir.clone());
@@ -51,11 +57,28 @@ impl JoinFlags {
             return Err(other_cluster(dir, "the store").into());
         }
         let token = daemon::at_servers(token, self.server.as_ref());
-        let (keys, join_at) = daemon::cluster_keys(&directory.0, &token, store_dir.is_some()).await?;
+        let joining = match store_dir {
+            Some(dir) => self.describe_member(dir, record.clone().unwrap_or_default(), config)?,
+            None => daemon::this_machine(),
+        };
+        let (keys, join_at) = daemon::cluster_keys_as(&directory.0, &token, store_dir.is_some(), joining).await?;
         // Write the record first. If only the keys were saved, a restart would create a second store for the cluster.
         if let Some(dir) = store_dir {
             MemberRecord { join_at, ..record.unwrap_or_default() }.write(dir)?;
         }
         Ok(directory.write(&keys)?)
+    }
+
+    /// The name and the URL that this server's member will have.
+    fn describe_member(&self, dir: &Path, record: MemberRecord, config: &Config) -> Result<JoiningMachine, StartError> {
+        let plain = config.listen.map(|(address, _)| address);
+        let (identity, _) = advertise::identity(config, plain, config.secure.map(|secure| secure.address))?;
+        let MemberRecord { name, url, .. } = store::seat(dir, record, config, &identity).record;
+
+        let mut joining = daemon::this_machine();
+        joining.hosts.extend(host_and_port(&url).map(|(host, _)| host.to_owned()));
+        let node_machine = self.node_kubeconfig.as_deref().and_then(daemon::saved_machine_id).unwrap_or_default();
+
+        Ok(JoiningMachine { member_name: name, peer_url: url, node_machine, ..joining })
     }
 }

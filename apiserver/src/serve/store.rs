@@ -109,7 +109,7 @@ async fn open_growing(
 /// The name and the addresses that this server has as a joined member. If `record` already has a name and a URL, they
 /// stay unchanged, because the other members know them. Only a member without others follows its machine, or
 /// `--advertise`, to a new address.
-fn seat(dir: &Path, mut record: MemberRecord, config: &Config, identity: &Identity) -> Seat {
+pub(super) fn seat(dir: &Path, mut record: MemberRecord, config: &Config, identity: &Identity) -> Seat {
     let own_ip = config.secure.map_or(IpAddr::from([0, 0, 0, 0]), |secure| secure.address.ip());
     let port = host_and_port(&record.url).map_or(DEFAULT_PEER_PORT, |(_, port)| port);
     let listen = config.member.listen.unwrap_or(SocketAddr::new(own_ip, port));

@@ -113,6 +113,11 @@ pub fn node_identity(node: &str) -> Vec<u8> {
     format!("{PREFIX}identities/{node}").into_bytes()
 }
 
+/// Key that reserves a name for an API server while it joins the embedded store.
+pub fn member_name(name: &str) -> Vec<u8> {
+    format!("{PREFIX}membernames/{name}").into_bytes()
+}
+
 /// Prefix of the tokens with which machines join.
 pub fn join_token_prefix() -> String {
     format!("{PREFIX}jointokens/")

@@ -57,6 +57,27 @@ pub fn is_callable(address: IpAddr) -> bool {
     !address.is_loopback() && !address.is_unspecified() && !address.is_multicast()
 }
 
+/// The addresses of this machine's interfaces, without loopback addresses.
+#[must_use]
+pub fn interface_addresses() -> Vec<IpAddr> {
+    let interfaces = nix::ifaddrs::getifaddrs().into_iter().flatten();
+    let mut addresses = Vec::new();
+
+    for address in interfaces.filter_map(|interface| interface.address) {
+        addresses.extend(address.as_sockaddr_in().map(|address| IpAddr::V4(address.ip())));
+
+        // Each pod's interface has a link-local address, which says nothing about the machine.
+        if let Some(address) = address.as_sockaddr_in6().filter(|address| !address.ip().is_unicast_link_local()) {
+            addresses.push(IpAddr::V6(address.ip()));
+        }
+    }
+
+    addresses.retain(|address| is_callable(*address));
+    addresses.sort_unstable();
+    addresses.dedup();
+    addresses
+}
+
 /// The source addresses of this machine's default routes, that of IPv4 first.
 #[must_use]
 pub fn default_addresses() -> Vec<IpAddr> {

@@ -10,7 +10,8 @@ use minipod_client::daemon::{self, DaemonLogin};
 use minipod_identity::join::JoinToken;
 use minipod_proto::Kind;
 use minipod_proto::node_pages::KUBELET_PORT;
-use minipod_proto::v1::Node;
+use minipod_proto::v1::{JoiningMachine, Node};
+use minipod_store::members::host_and_port;
 
 use super::join_server::{join_as_machine, join_as_server};
 use super::network;
@@ -18,6 +19,7 @@ use crate::connection::{self, ConnectionArgs};
 use crate::console::{print, print_warning};
 use crate::error::CliError;
 use crate::services::options::OptionsFile;
+use crate::services::store_dir::StoreDir;
 use crate::services::{DATA_DIR, Service, address, clock};
 
 const HOST_NAME: &str = "/proc/sys/kernel/hostname";
@@ -65,7 +67,7 @@ pub async fn run(options: &JoinArgs) -> Result<(), CliError> {
             "--kubelet-port: this command starts no service of a node",
             format!("leave it out; an agent opens the port with --kubelet-listen=0.0.0.0:{KUBELET_PORT}"),
         )),
-        ("apiserver", None) => join_as_server(token, machine, &examined).await.map(drop),
+        ("apiserver", None) => join_as_server(token, machine, &examined, None).await.map(drop),
         _ if machine.address.is_some() => Err(CliError::usage(
             "--address: this command starts no service of a node or of an API server",
             "leave it out; an agent takes its address with --node-ip",
@@ -160,13 +162,30 @@ pub fn client_at(login: &Path, addresses: &[String]) -> Result<Client, CliError>
     Ok(connection::open(&args)?.client)
 }
 
+/// The facts by which the cluster recognises this machine's own node and member.
+pub fn describe_machine(machine: &MachineArgs) -> Result<JoiningMachine, CliError> {
+    let server = OptionsFile::read(Service::ApiServer)?;
+    let agent = OptionsFile::read(Service::Agent)?;
+    let mut joining = daemon::this_machine();
+
+    // Behind NAT, no interface has these addresses.
+    joining.hosts.extend(address::chosen(machine.address).map(|address| address.to_string()));
+    if let Some(advertised) = server.get(address::ADVERTISE) {
+        joining.hosts.extend(host_and_port(&format!("https://{advertised}")).map(|(host, _)| host.to_owned()));
+    }
+
+    joining.peer_url = StoreDir::of(&server).member().unwrap_or_default().url;
+    joining.node_machine = daemon::saved_machine_id(&node_login(&agent)).unwrap_or_default();
+    Ok(joining)
+}
+
 /// Gets the node's login, starts the agent, and waits until the node is ready. Returns the node's name.
 pub async fn join_as_node(token: &JoinToken, machine: &MachineArgs) -> Result<String, CliError> {
     Service::Agent.require()?;
     let mut options = OptionsFile::read(Service::Agent)?;
     let name = node_name(machine)?;
     let login = node_login(&options);
-    DaemonLogin::join(&login, token, &name).await?;
+    DaemonLogin::join_as(&login, token, &name, describe_machine(machine)?).await?;
     // The node's certificate contains the name. So the name is saved, and stays the same when the host name changes.
     options.set("MINIPOD_NODE_NAME", &name);
     address::save(machine.address)?;

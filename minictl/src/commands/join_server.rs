@@ -8,17 +8,19 @@ use minipod_component_base::ip;
 use minipod_identity::cluster_keys::AUTHORITY_CERTIFICATE;
 use minipod_identity::join::JoinToken;
 use minipod_identity::tls::fingerprint;
-use minipod_proto::v1::{JoinResponse, StoreMember};
+use minipod_proto::v1::{JoinResponse, JoiningMachine, StoreMember};
 use minipod_store::members::host_and_port;
 
 use super::init::join_own_node;
-use super::join::{MachineArgs, client_at, name_or_host, node_name, own_server, saved_node_name};
+use super::join::{
+    MachineArgs, client_at, describe_machine, name_or_host, node_login, node_name, own_server, saved_node_name,
+};
 use crate::console::{print, print_warning};
 use crate::error::CliError;
 use crate::members;
 use crate::services::address::{self, ADVERTISE};
 use crate::services::options::OptionsFile;
-use crate::services::store_dir::StoreDir;
+use crate::services::store_dir::{MemberRecord, StoreDir};
 use crate::services::{Service, new_cluster};
 
 /// With one of these variables, the operator has chosen the address of the API server.
@@ -35,19 +37,22 @@ pub async fn join_as_machine(
     let of_server = OptionsFile::read(Service::ApiServer)?.get("MINIPOD_NAME");
     let of_node = saved_node_name(&OptionsFile::read(Service::Agent)?);
     let node = MachineArgs { name: machine.name.clone().or(of_node).or(of_server.clone()), ..machine.clone() };
-    let name = machine.name.clone().or(of_server).or(Some(node_name(&node)?));
-    let client = join_as_server(token, &MachineArgs { name, ..machine.clone() }, examined).await?;
+    let node_name = node_name(&node)?;
+    let name = machine.name.clone().or(of_server).or_else(|| Some(node_name.clone()));
+    let client = join_as_server(token, &MachineArgs { name, ..machine.clone() }, examined, Some(node_name)).await?;
     // After a restart of its member, the store may need a moment for a new leader.
     Service::ApiServer.wait(async || client.join_tokens().await.map_err(|error| error.to_string())).await?;
     join_own_node(&client, &node).await
 }
 
 /// Starts an API server and a scheduler, and waits until the server's member of the store is a voting member. Returns a
-/// client of that server. `examined` is the cluster's answer about the token.
+/// client of that server. `examined` is the cluster's answer about the token. `node_name` names the node that will join
+/// afterwards. If another machine has one of the names, nothing is changed.
 pub async fn join_as_server(
     token: &JoinToken,
     machine: &MachineArgs,
     examined: &JoinResponse,
+    node_name: Option<String>,
 ) -> Result<Client, CliError> {
     Service::ApiServer.require()?;
     let mut options = OptionsFile::read(Service::ApiServer)?;
@@ -76,6 +81,17 @@ pub async fn join_as_server(
     if let Some(address) = server_address(token, machine, examined, &options)? {
         address::advertise(&mut options, address);
     }
+
+    let joining = JoiningMachine {
+        member_name: if is_new_member { name.clone() } else { String::new() },
+        node_name: node_name.unwrap_or_default(),
+        ..describe_machine(machine)?
+    };
+    if !joining.node_machine.is_empty() {
+        options.set("MINIPOD_NODE_KUBECONFIG", &node_login(&OptionsFile::read(Service::Agent)?).to_string_lossy());
+    }
+    daemon::check_names(&dir.join_login(), token, joining).await?;
+
     // A token that this machine has used may not let it join a second time.
     let is_new_token = options.get("MINIPOD_APISERVER_JOIN") != Some(token.to_string());
     if is_new_member && is_new_token && login.exists() {
@@ -94,19 +110,30 @@ pub async fn join_as_server(
         let own = own_server(&login).map_err(|error| error.sentence())?;
         let mut voters = own.store_status().await.map_err(|error| error.to_string())?.members;
         voters.retain(|member| !member.is_learner);
-        // A member keeps the name with which it has joined.
-        let url = dir.member().unwrap_or_default().url;
-        let has_vote =
-            !is_embedded || voters.iter().any(|member| member.name == name || member.peer_urls.contains(&url));
-        if has_vote { Ok((own, voters)) } else { Err(format!("member {name} of the store does not vote yet")) }
+        match own_member(&voters, dir.member(), &name) {
+            Some(member) => Ok((own, member.name.clone(), voters)),
+            None if is_embedded => Err(format!("member {name} of the store does not vote yet")),
+            None => Ok((own, name.clone(), voters)),
+        }
     };
-    let (client, voters) = Service::ApiServer.wait(voters_with_own).await?;
+    let (client, member_name, voters) = Service::ApiServer.wait(voters_with_own).await?;
     Service::Scheduler.start()?;
+    if member_name != name && dir.member().is_some() {
+        print_warning!("this machine's member of the store keeps the name {member_name}, with which it first joined");
+    }
     print(&format!("API server {name} has joined; its store has {} members\n", voters.len()))?;
     if is_embedded {
         members::warn_of_two(&voters);
     }
     Ok(client)
+}
+
+/// This machine's member. One that has joined is known by its URL, because its name may be another member's too.
+fn own_member<'a>(voters: &'a [StoreMember], record: Option<MemberRecord>, name: &str) -> Option<&'a StoreMember> {
+    match record {
+        Some(record) => voters.iter().find(|member| member.peer_urls.contains(&record.url)),
+        None => voters.iter().find(|member| member.name == name),
+    }
 }
 
 /// The address that the new API server must name to others. `None` if its options or its default route give one.

@@ -1,6 +1,7 @@
 //! `node`: lists nodes, cordons and removes them, and accepts nodes of another cluster.
 
 mod accept;
+mod member;
 mod remove;
 
 use clap::Subcommand;

@@ -7,6 +7,7 @@ use minipod_client::{Client, DeleteOptions, Query};
 use minipod_proto::v1::{Node, PersistentVolumeClaim};
 use minipod_proto::{Kind, Resource};
 
+use super::member::{Machine, find_member};
 use crate::commands::cordon::NodesArgs;
 use crate::commands::drain::{self, DrainArgs};
 use crate::connection::Connection;
@@ -35,18 +36,14 @@ pub async fn run(connection: &Connection, options: &RemoveArgs) -> Result<(), Cl
     let store = client.store_status().await?;
     // The members of an etcd do not run in the API servers.
     let all = if store.kind == "embedded" { store.members } else { Vec::new() };
-    let named: Vec<_> = all.iter().filter(|member| member.name == name).collect();
-    let member = match named[..] {
-        [] => None,
-        [member] if members::other_voters(&all, member).is_empty() => {
+    let nodes = if all.len() > 1 { client.list::<Node>(&Query::all()).await?.items } else { Vec::new() };
+    let machines: Vec<Machine> = nodes.iter().map(Machine::of).collect();
+    let member = match find_member(name, &machines, &all).map_err(|doubt| doubt.into_error(name))? {
+        Some(member) if members::other_voters(&all, member).is_empty() => {
             print_note!("the API server on this machine stays, because it is the only one");
             None
         }
-        [member] => Some(member),
-        _ => {
-            let message = format!("several members of the store are called {name}");
-            return Err(CliError::usage(message, "remove the right one by its id: minictl store member remove ID"));
-        }
+        found => found,
     };
     if let Some(member) = member {
         let hint = "nothing was changed; start the silent API servers, or remove them first";
