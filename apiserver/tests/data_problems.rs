@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use minipod_apiserver::{
     serve::{Config, StoreAt},
-    tasks::snapshots::Schedule,
+    tasks::snapshots::{Schedule, Timing},
 };
 use minipod_apiserver_problems::Patience;
 use minipod_proto::{
@@ -46,7 +46,7 @@ async fn failing_snapshots_an_expired_certificate_and_a_full_store_are_listed() 
         store_quota_bytes: 4 << 20,
         // A snapshot has the cluster's keys.
         pki: minipod_apiserver_pki::Settings { dir: dir.path().join("pki"), ..Default::default() },
-        snapshots: Some(Schedule { every: Duration::from_secs(1), keep: 1, dir: snapshots.clone() }),
+        snapshots: Some(Schedule { timing: Timing::Every(Duration::from_secs(1)), keep: 1, dir: snapshots.clone() }),
         node_grace: Duration::from_millis(600),
         problem_patience: Patience::divided_by(1_000),
         ..config(&etcd)

@@ -23,7 +23,7 @@ use minipod_store::{
 use super::cluster_flags::ClusterFlags;
 use crate::{
     serve::{Config, EtcdFlags, JoinFlags, MemberSettings, Replica, SecureListen, StoreAt, StoreListen},
-    tasks::snapshots::Schedule,
+    tasks::snapshots::{Schedule, Timing},
 };
 
 /// The API server of a minipod cluster. It keeps the cluster's objects in an etcd or in an embedded store.
@@ -150,10 +150,14 @@ pub struct Args {
     /// compact the store, and somebody else has to.
     #[arg(long, env = "MINIPOD_KEEP_HISTORY", default_value = "5m", value_parser = duration)]
     keep_history: Duration,
-    /// Save a snapshot of the store and the cluster's keys at this interval, for example 12h. Without this flag the
-    /// server saves none.
+    /// Save a snapshot of the store and the cluster's keys at this fixed interval, for example 12h, or off for no
+    /// snapshots. Without this flag, a server with an embedded store saves one at its first start, and then after
+    /// changes, about once an hour.
     #[arg(long, env = "MINIPOD_SNAPSHOT_EVERY", value_name = "TIME", value_parser = interval)]
-    snapshot_every: Option<Duration>,
+    snapshot_every: Option<SnapshotInterval>,
+    /// For tests: the shortest interval of the default snapshots. The longer ones are multiples of it.
+    #[arg(long, env = "MINIPOD_SNAPSHOT_MIN_INTERVAL", hide = true, default_value = "1m", value_parser = duration)]
+    snapshot_min_interval: Duration,
     /// How many of these snapshots the server keeps. It deletes the oldest ones.
     #[arg(long, env = "MINIPOD_SNAPSHOT_KEEP", value_name = "N", default_value_t = 5, value_parser = clap::value_parser!(u16).range(1..))]
     snapshot_keep: u16,
@@ -204,8 +208,18 @@ impl Args {
     }
 
     fn snapshots(&self) -> Option<Schedule> {
-        let dir = self.snapshot_dir.clone().unwrap_or_else(|| self.data_dir.join("snapshots"));
-        self.snapshot_every.map(|every| Schedule { every, keep: self.snapshot_keep.into(), dir })
+        let timing = match (self.snapshot_every, &self.store) {
+            (Some(SnapshotInterval::Every(interval)), _) => Timing::Every(interval),
+            (None, StoreArg::Embedded) => Timing::Automatic { shortest: self.snapshot_min_interval },
+            (Some(SnapshotInterval::Off), _) | (None, StoreArg::Etcd(_)) => return None,
+        };
+
+        Some(Schedule { timing, keep: self.snapshot_keep.into(), dir: self.snapshot_dir() })
+    }
+
+    /// The directory of the snapshots. It may have some even if they are off now.
+    pub fn snapshot_dir(&self) -> PathBuf {
+        self.snapshot_dir.clone().unwrap_or_else(|| self.data_dir.join("snapshots"))
     }
 
     /// The address of the plain port, and which clients it admits; `None` if the port is off.
@@ -350,11 +364,25 @@ fn txn_ops(text: &str) -> Result<usize, String> {
     if count < 32 { Err(format!("{text}: at least 32 are needed")) } else { Ok(count) }
 }
 
+#[derive(Debug, Clone, Copy)]
+enum SnapshotInterval {
+    Every(Duration),
+    Off,
+}
+
 /// Parses the interval of snapshots. It must be at least one second, because a snapshot's file name has the time only
 /// in whole seconds.
-fn interval(text: &str) -> Result<Duration, String> {
+fn interval(text: &str) -> Result<SnapshotInterval, String> {
+    if text == "off" {
+        return Ok(SnapshotInterval::Off);
+    }
+
     let every = duration(text)?;
-    if every < Duration::from_secs(1) { Err(format!("{text:?}: at least 1s is needed")) } else { Ok(every) }
+    if every < Duration::from_secs(1) {
+        return Err(format!("{text:?}: at least 1s is needed, or off for no snapshots"));
+    }
+
+    Ok(SnapshotInterval::Every(every))
 }
 
 fn duration(text: &str) -> Result<Duration, String> {
@@ -400,6 +428,24 @@ mod tests {
             let words = ["minipod-apiserver", "--store=embedded"].into_iter().chain(flags.split_whitespace());
             let secure = Args::try_parse_from(words).expect(flags).secure().expect("a secure port");
             assert_eq!(secure.address.to_string(), address);
+        }
+    }
+
+    #[test]
+    fn an_embedded_store_takes_snapshots_by_default() {
+        let automatic = Some(Timing::Automatic { shortest: Duration::from_secs(60) });
+        let scheduled = Some(Timing::Every(Duration::from_secs(7)));
+
+        for (flags, expected) in [
+            ("--store=embedded", automatic),
+            ("--store=embedded --name=a --peers=a=http://a:1", automatic),
+            ("--store=embedded --snapshot-every=7s", scheduled),
+            ("--store=embedded --snapshot-every=off", None),
+            ("--store=etcd://a:1", None),
+            ("--store=etcd://a:1 --snapshot-every=7s", scheduled),
+        ] {
+            let args = Args::try_parse_from(["minipod-apiserver"].into_iter().chain(flags.split(' '))).expect(flags);
+            assert_eq!(args.snapshots().map(|schedule| schedule.timing), expected, "{flags}");
         }
     }
 

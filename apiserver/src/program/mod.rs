@@ -2,9 +2,14 @@
 
 mod cluster_flags;
 mod flags;
+mod recovery;
 mod shown_flags;
 
-use std::{ffi::OsString, path::PathBuf, process::ExitCode};
+use std::{
+    ffi::OsString,
+    path::{Path, PathBuf},
+    process::ExitCode,
+};
 
 use clap::FromArgMatches;
 use flags::{Args, FlagsError};
@@ -16,8 +21,9 @@ use minipod_component_base::{
 };
 use minipod_fs::replace::{Fsync, ReadableBy, replace};
 use minipod_store::replica::wal_dir;
+use recovery::Recovery;
 
-use crate::serve::{self, ServeError, StartError};
+use crate::serve::{self, ServeError, StartError, StoreAt};
 
 #[derive(Debug, thiserror::Error)]
 enum MainError {
@@ -31,6 +37,8 @@ enum MainError {
     Runtime(#[from] std::io::Error),
     #[error(transparent)]
     Start(#[from] StartError),
+    #[error("{source}\n{advice}")]
+    Damaged { source: Box<StartError>, advice: String },
     #[error(transparent)]
     Serve(#[from] ServeError),
     #[error("write --port-file {path}: {source}", path = path.display())]
@@ -79,8 +87,10 @@ async fn serve(args: Args) -> Result<(), MainError> {
     let marked = args.data_mark.clone().map(DataMark).zip(config.store.dir());
     let join = async {
         if let Some((mark, dir)) = &marked {
-            // A member of several never begins a store, and has its own error for a lost log.
-            mark.wait(&wal_dir(dir), || has_log(dir) || matches!(MemberRecord::read(dir), Ok(Some(_)))).await;
+            if mark.0.exists() && !has_store(dir) {
+                explain_missing_store(&args, &config.store);
+            }
+            mark.wait(&wal_dir(dir), || has_store(dir)).await;
         }
         args.join.join_cluster(&config).await
     };
@@ -88,7 +98,8 @@ async fn serve(args: Args) -> Result<(), MainError> {
         joined = join => joined.map_err(MainError::Join)?,
         () = shutdown.asked() => return Ok(()),
     }
-    let running = serve::start(config, shutdown).await?;
+    let store = config.store.clone();
+    let running = serve::start(config, shutdown).await.map_err(|error| add_advice(error, &args, &store))?;
     if let Some((mark, dir)) = &marked {
         mark.set(&wal_dir(dir));
     }
@@ -107,4 +118,30 @@ async fn serve(args: Args) -> Result<(), MainError> {
     let outcome = running.ended.await.unwrap_or(Ok(()));
     telemetry::flush();
     Ok(outcome?)
+}
+
+/// A member of several never begins a store, and has its own error for a lost log.
+fn has_store(dir: &Path) -> bool {
+    has_log(dir) || matches!(MemberRecord::read(dir), Ok(Some(_)))
+}
+
+fn explain_missing_store(args: &Args, store: &StoreAt) {
+    let recovery = Recovery::examine(store, args.snapshot_dir(), args.data_mark.as_deref());
+
+    if recovery.has_snapshot() {
+        eprintln!(
+            "minipod-apiserver: the datastore is missing. The following applies only if neither a disk nor another \
+             API server can bring it back.\n{}",
+            recovery.advice()
+        );
+    }
+}
+
+fn add_advice(error: StartError, args: &Args, store: &StoreAt) -> MainError {
+    if !recovery::is_damage(&error) {
+        return error.into();
+    }
+
+    let advice = Recovery::examine(store, args.snapshot_dir(), args.data_mark.as_deref()).advice();
+    MainError::Damaged { source: Box::new(error), advice }
 }

@@ -100,6 +100,7 @@ use crate::{
         namespaces::NamespaceController,
         roles::RoleController,
         service_ranges::ServiceRangeController,
+        snapshots::Snapshotter,
         taints::TaintController,
         volumes::{AttachmentController, EphemeralClaimController, VolumeBindingController},
     },
@@ -146,6 +147,7 @@ struct Parts {
     metrics: Arc<Metrics>,
     pki: PkiSlot,
     keeper: Arc<Keeper>,
+    snapshots: Option<Arc<Snapshotter>>,
     image_keepers: ImageKeepers,
     claim_data: Arc<claim_data::Cluster>,
 }
@@ -223,7 +225,9 @@ async fn start_parts(config: Config, shutdown: Shutdown) -> Result<Running, Star
         patience: config.problem_patience,
     });
     register_metric(&metrics, Arc::clone(&problems));
+    let replica = store.embedded.as_ref().map(|store| store.replica().clone());
     let parts = Parts {
+        snapshots: config.snapshots.clone().map(|schedule| Snapshotter::new(schedule, Arc::clone(&keeper), replica)),
         scheduler_link,
         problems,
         data_facts,
@@ -364,7 +368,7 @@ impl Parts {
         if config.secure.is_some() {
             tasks::spawn(tasks::logins::run(Arc::clone(&self.keeper), self.sessions.watch_servers()), shutdown);
         }
-        tasks::spawn(tasks::pki::follow_keys(Arc::clone(&self.keeper)), shutdown);
+        tasks::spawn(tasks::pki::follow_keys(Arc::clone(&self.keeper), self.snapshots.clone()), shutdown);
     }
 
     fn data_facts_task(&self, config: &Config) -> DataFactsTask {
@@ -403,6 +407,9 @@ impl Parts {
         let (sessions, recorder) = (|| Arc::clone(&self.sessions), || self.chain.recorder.clone());
         let (table, routes) = watch::channel(None);
 
+        if let Some(snapshots) = self.snapshots.clone() {
+            tasks::spawn(snapshots.run(recorder(), Arc::clone(&self.own_failures)), shutdown);
+        }
         tokio::spawn(feed::follow(cache(), storage(), shutdown.clone()));
         tasks::spawn(tasks::settings::run(registry(), sessions(), recorder(), config.settings.clone()), shutdown);
         let (members, grace) = (self.members.clone(), config.node_grace);
@@ -434,10 +441,6 @@ impl Parts {
         let alarms = AlarmsTask { registry: registry(), tunnels, problems, identity, grace, dir };
         tasks::spawn(Arc::new(alarms).run(), shutdown);
         tasks::spawn(tasks::memory::run(cache()), shutdown);
-        if let Some(schedule) = config.snapshots.clone() {
-            let failures = Arc::clone(&self.own_failures);
-            tasks::spawn(tasks::snapshots::run(schedule, Arc::clone(&self.keeper), recorder(), failures), shutdown);
-        }
         if let Some(keep) = config.keep_history {
             tasks::spawn(tasks::compaction::run(storage(), cache(), keep), shutdown);
         }

@@ -41,10 +41,15 @@ async fn revision_to_keep(storage: &Storage, cache: &Cache) -> Result<i64, Store
     if cache.paged_revision.load(Ordering::Relaxed) != now {
         return Ok(now);
     }
-    let mark = KeyWrite::Put(format!("{PREFIX}compaction").into_bytes(), now.to_string().into_bytes());
+    let mark = KeyWrite::Put(mark_key(), now.to_string().into_bytes());
     // A full store refuses the write, and needs the compaction all the more.
     if let Err(error) = storage.txn(Vec::new(), vec![mark]).await {
         tracing::debug!(%error, "a continue token expires only after the next write");
     }
     storage.revision().await
+}
+
+/// The key that is written only to raise the revision.
+pub(super) fn mark_key() -> Vec<u8> {
+    format!("{PREFIX}compaction").into_bytes()
 }

@@ -34,7 +34,7 @@
 //! | [`events`] | writes Event objects, and deletes old ones |
 //! | [`space`] | checks how full the store is |
 //! | [`data_facts`] | gathers the facts about the store, the API servers and the certificates for the problems |
-//! | [`snapshots`] | saves snapshots of the store by a schedule |
+//! | [`snapshots`] | saves snapshots of the store, and deletes old ones |
 //! | [`compaction`] | makes the store drop old history |
 //! | [`health`] | tells the gRPC health service whether this server can serve |
 //! | [`settings`] | stores the settings that all API servers share, and follows their changes |

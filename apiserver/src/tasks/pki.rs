@@ -6,7 +6,7 @@ use std::{
     time::{Duration, SystemTime},
 };
 
-use super::{data_facts::OwnFailures, retry::retry};
+use super::{data_facts::OwnFailures, retry::retry, snapshots::Snapshotter};
 use minipod_apiserver_members::cluster_keys::Keeper;
 use minipod_apiserver_nodes::moving_addresses::AddressLists;
 use minipod_apiserver_pki::{Pki, logins};
@@ -89,10 +89,18 @@ fn is_due(issued: SystemTime, now: SystemTime) -> bool {
 }
 
 /// Fetches the keys for Secrets that this server lacks, and takes part in rotations.
-pub async fn follow_keys(keeper: Arc<Keeper>) {
+pub async fn follow_keys(keeper: Arc<Keeper>, snapshots: Option<Arc<Snapshotter>>) {
     loop {
         keeper.cache.encryption_changed().await;
-        retry("this server is behind with the encryption of Secrets", || keeper.follow()).await;
+        retry("this server is behind with the encryption of Secrets", || keeper.follow(purge(snapshots.as_deref())))
+            .await;
+    }
+}
+
+async fn purge(snapshots: Option<&Snapshotter>) -> Result<(), ApiError> {
+    match snapshots {
+        Some(snapshots) => snapshots.purge().await,
+        None => Ok(()),
     }
 }
 

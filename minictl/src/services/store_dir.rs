@@ -1,6 +1,6 @@
 //! The data directory of this machine's API server.
 
-use std::fs::{self, DirBuilder};
+use std::fs::{self, DirBuilder, File, TryLockError};
 use std::os::unix::fs::DirBuilderExt as _;
 use std::path::{Path, PathBuf};
 
@@ -71,6 +71,21 @@ impl StoreDir {
 
     fn read<T: DeserializeOwned>(&self, name: &str) -> Option<T> {
         serde_json::from_slice(&fs::read(self.0.join(name)).ok()?).ok()
+    }
+
+    /// Takes the lock that a running store holds, until the file is closed.
+    pub fn lock(&self) -> Result<File, CliError> {
+        let path = self.0.join("lock");
+        let file = File::options().create(true).append(true).open(&path).map_err(CliError::file("open", &path))?;
+
+        match file.try_lock() {
+            Ok(()) => Ok(file),
+            Err(TryLockError::WouldBlock) => Err(CliError::usage(
+                format!("{} is in use by another process", self.0.display()),
+                "nothing was changed; stop its API server first",
+            )),
+            Err(TryLockError::Error(error)) => Err(CliError::file("lock", &path)(error)),
+        }
     }
 
     /// Moves the store into a new directory within this one, which may be a mount point. `with_keys` moves the keys and

@@ -49,6 +49,41 @@ fn a_machine_waits_for_its_disk() {
     one.run("minictl init");
 }
 
+#[test]
+fn a_taken_name_and_a_damaged_datastore_do_not_end_the_cluster() {
+    let downloads = unpacked::downloads();
+    let network = Network::new(downloads.path());
+    let [one, two] = [("one", 1), ("two", 2)].map(|(name, number)| installed(&network, name, number));
+    one.run("echo MINIPOD_SNAPSHOT_MIN_INTERVAL=200ms >>/etc/minipod/apiserver.env");
+    one.run("minictl init --no-encryption; minictl create namespace precious");
+
+    let [as_server, as_machine] = ["apiserver", "machine"]
+        .map(|daemon| format!("minictl join '{}'", one.run(&format!("minictl token create --for={daemon}")).trim()));
+    for join in [&as_server, &as_machine] {
+        let refusal = two.try_run(&format!("{join} --name one")).expect_err("a taken name");
+        assert!(refusal.contains("one already") && !two.path("/var/lib/minipod").exists(), "{refusal}");
+    }
+    two.run(&as_machine);
+
+    // Version 0.1.2 could leave this state: the member on the machine `two` is called `one` too.
+    two.run(r#"sed -i 's/"two"/"one"/' /var/lib/minipod/store/member.json; systemctl restart minipod-apiserver"#);
+    one.until("minictl store member list | grep -c ' one  *yes ' | grep -x 2");
+    one.until("minictl why node/two | grep 'node two is ready'");
+    one.run("minictl node remove two");
+    let members = one.run("minictl store member list");
+    assert!(members.contains("10.0.0.1:") && !members.contains("10.0.0.2:"), "{members}");
+
+    one.until("cd /var/lib/minipod/store; grep -q precious snapshots/*.db && grep -Fx '[]' others.json");
+    one.run(
+        "systemctl stop minipod-apiserver
+         LC_ALL=C sed -i s/precious/qrecious/ /var/lib/minipod/store/wal/*.wal
+         systemctl start minipod-apiserver",
+    );
+    let printed = one.until("journalctl -o cat -u minipod-apiserver | grep '^ *minictl init --restore'");
+    assert!(one.run(printed.lines().next().expect("a command")).contains("node one is ready"));
+    one.run("minictl get namespace precious; grep -q qrecious /var/lib/minipod/store/former-*/wal/*.wal");
+}
+
 fn boot_without_disk(machine: &mut Machine) {
     switch_off(machine, "reboot");
     machine.boot();

@@ -53,8 +53,17 @@ pub fn search(path: &Path) -> Vec<String> {
     let mut grep = std::process::Command::new("grep");
     let found =
         grep.args(["-rlF", "-e", VALUE, "-e", &encoded()]).arg(path).env("LC_ALL", "C").output().expect("grep runs");
-    assert!(matches!(found.status.code(), Some(0 | 1)), "{found:?}");
+    // A running server may rename or delete a snapshot during the search.
+    let errors = String::from_utf8_lossy(&found.stderr);
+    let is_renamed = !errors.is_empty()
+        && errors.lines().all(|line| line.contains("/snapshots/") && line.ends_with("No such file or directory"));
+    assert!(matches!(found.status.code(), Some(0 | 1)) || is_renamed, "{found:?}");
     String::from_utf8_lossy(&found.stdout).lines().map(str::to_owned).collect()
+}
+
+/// The number of files with the value, apart from the default snapshots, whose content depends on their timing.
+pub fn count_outside_snapshots(path: &Path) -> usize {
+    search(path).iter().filter(|file| !file.contains("/snapshots/")).count()
 }
 
 /// Calls `run` with the arguments with which minictl applies a manifest. The file is gone afterwards.

@@ -42,7 +42,7 @@ fn old_data_shows_the_same_objects_and_is_encrypted_by_a_rotation() {
     let read = |name| fs::read_to_string(data.join(name)).expect(name);
     run(Command::new("tar").arg("xzf").arg(data.join("store.tar.gz")).current_dir(&root)).expect("unpacked");
     let mut server = Server::new(&root, "store");
-    let flags = ["--secure-listen=127.0.0.1:0", "--node-grace=1h"];
+    let flags = ["--secure-listen=127.0.0.1:0", "--node-grace=1h", "--snapshot-min-interval=1h"];
     server.start_embedded(&flags);
     let config = read("config.yaml").replace(":7650", &format!(":{}", server.api));
     fs::write(root.path().join("config.yaml"), config).expect("written");
@@ -74,7 +74,11 @@ fn old_data_shows_the_same_objects_and_is_encrypted_by_a_rotation() {
         stdout_of(&["store", "snapshot", &root.path().join("backup.db").to_string_lossy()]);
         planted::search(root.path())
     };
-    assert_eq!(search().len(), 2, "the log and the snapshot");
+    until("the default snapshot", || {
+        let files = fs::read_dir(server.dir.join("snapshots")).into_iter().flatten().flatten();
+        files.map(|file| file.path()).find(|file| file.extension() == Some("db".as_ref())).ok_or_else(|| server.log())
+    });
+    assert_eq!(search().len(), 3, "the log and both snapshots");
 
     stdout_of(&ROTATE);
     planted::apply(&planted::secret("new"), stdout_of);

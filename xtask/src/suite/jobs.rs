@@ -50,6 +50,7 @@ const HEAVY: &[(&str, &str)] = &[
     ("tests install", "recovery::"),
     ("tests install", "the_commands_of_the_installation"),
     ("tests install", "troubles::a_machine_waits"),
+    ("tests install", "troubles::a_taken_name"),
 ];
 
 /// The tests of the step `long`, in the same form.

@@ -79,13 +79,20 @@ impl Keeper {
     }
 
     /// Follows the encryption record: fetches the keys that this server lacks, and purges if a purge is due.
+    /// `purge_snapshots` removes former values from this server's snapshots; a rotation waits for that too.
     ///
     /// # Errors
     /// When a key is still missing, the purge has failed, or the store cannot be read. The caller has to try again.
-    pub async fn follow(&self) -> Result<(), ApiError> {
+    pub async fn follow(&self, purge_snapshots: impl Future<Output = Result<(), ApiError>>) -> Result<(), ApiError> {
         let (record, _) = self.storage.encryption().await?;
         let fetched = if self.check_keys(&record).is_err() { self.fetch_keys().await } else { Ok(()) };
+
         self.purge(record.purge_revision).await?;
+        if record.purge_revision != 0 {
+            purge_snapshots.await?;
+        }
+        self.slot.purged_revision.send_replace(record.purge_revision);
+
         fetched?;
         Ok(self.check_keys(&record)?)
     }
@@ -131,7 +138,6 @@ impl Keeper {
                 tracing::warn!(%error, file = %mark.display(), "this member will write its files anew once more");
             }
         }
-        self.slot.purged_revision.send_replace(revision);
         Ok(())
     }
 

@@ -38,16 +38,22 @@ pub struct RestoreArgs {
     /// load everything again; 0 keeps the snapshot's revision.
     #[arg(long, value_name = "NUMBER", default_value_t = BUMP)]
     bump_revision: u32,
+    /// If the directory has a store, move that to former-TIME within it. Its API server must be stopped.
+    #[arg(long)]
+    set_aside: bool,
 }
 
 /// Makes the data directory, and prints the command that starts an API server with it.
 pub fn run(options: &RestoreArgs) -> Result<(), CliError> {
-    let RestoreArgs { snapshot, data_dir, peers, name, bump_revision } = options;
+    let RestoreArgs { snapshot, data_dir, peers, name, bump_revision, set_aside } = options;
     let name = name.as_deref().unwrap_or(ONLY_MEMBER);
     let cluster = match peers {
         Some(members) => Cluster::New { members: members.clone(), token: CLUSTER_TOKEN.to_owned() },
         None => Cluster::Alone { peer_urls: Vec::new() },
     };
+    if *set_aside && data_dir.exists() {
+        set_store_aside(snapshot, data_dir)?;
+    }
     restore(snapshot, data_dir, name, &cluster, *bump_revision)?;
     if is_of_service(data_dir) {
         print_stderr!(
@@ -56,12 +62,25 @@ pub fn run(options: &RestoreArgs) -> Result<(), CliError> {
         );
         return Ok(());
     }
+    if *set_aside {
+        print_stderr!("start the API server again, in the same way as before");
+        return Ok(());
+    }
     let more = match peers {
         Some(_) => format!(" --name={name} --peers=…, and the same on every other member"),
         None => String::new(),
     };
     print_stderr!("start it with: minipod-apiserver --store=embedded --data-dir={}{more}", data_dir.display());
     Ok(())
+}
+
+/// Moves the present store out of the way, unless the snapshot is damaged or a server uses the directory.
+fn set_store_aside(snapshot: &Path, data_dir: &Path) -> Result<(), CliError> {
+    tool::verify_saved(snapshot)?;
+
+    let dir = StoreDir(data_dir.to_owned());
+    let _lock = dir.lock()?;
+    dir.set_aside(super::has_keys(snapshot))
 }
 
 /// Makes the data directory of a store with one member.

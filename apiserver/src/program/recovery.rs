@@ -1,0 +1,191 @@
+//! Tells the operator how to recover when the embedded datastore cannot be opened.
+
+use std::{
+    io::ErrorKind,
+    path::{Path, PathBuf},
+};
+
+use minipod_apiserver_members::growth::{GrowthError, MemberRecord, has_log, noted_others};
+use minipod_identity::rbac::shell_quote;
+use minipod_store::{replica::ReplicaError, service::StoreError, snapshot::SnapshotError, wal::WalError};
+
+use crate::{
+    serve::{Replica, StartError, StoreAt},
+    tasks::snapshots::SnapshotDir,
+};
+
+/// The `--data-mark` of the systemd unit, which `minictl init` manages.
+const SERVICE_MARK: &str = "/etc/minipod/apiserver.data";
+/// This file exists if the machine is a node too.
+const AGENT_MARK: &str = "/etc/minipod/nodeagent.data";
+
+/// Whether the data is damaged. A restore would not help against a full disk, a wrong flag or a newer file format, and
+/// would lose the latest writes.
+pub(super) fn is_damage(error: &StartError) -> bool {
+    match error {
+        StartError::Embedded { source: StoreError::Replica(error), .. } => is_damaged_replica(error),
+        StartError::Member(GrowthError::Lost { dir, .. }) => !has_log(dir),
+        StartError::Member(GrowthError::Record { source, .. }) => {
+            matches!(source.kind(), ErrorKind::InvalidData | ErrorKind::UnexpectedEof)
+        }
+        _ => false,
+    }
+}
+
+fn is_damaged_replica(error: &ReplicaError) -> bool {
+    match error {
+        ReplicaError::Disk(disk)
+        | ReplicaError::Wal(WalError::Disk(disk))
+        | ReplicaError::Snapshot(SnapshotError::Disk(disk)) => disk.source.raw_os_error() == Some(nix::libc::EIO),
+        ReplicaError::Identity { .. }
+        | ReplicaError::Wal(WalError::Version { .. })
+        | ReplicaError::Snapshot(SnapshotError::Version { .. }) => false,
+        _ => true,
+    }
+}
+
+/// How the server is started.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Launcher {
+    Service { has_node: bool },
+    Other,
+}
+
+/// The facts that decide on the remedy.
+pub(super) struct Recovery<'a> {
+    store: &'a StoreAt,
+    launcher: Launcher,
+    /// `None`: the server has joined others, and their number is unknown.
+    other_members: Option<usize>,
+    snapshot: Option<PathBuf>,
+}
+
+impl<'a> Recovery<'a> {
+    /// Reads the data directory, and verifies the snapshots.
+    pub fn examine(store: &'a StoreAt, snapshot_dir: PathBuf, data_mark: Option<&Path>) -> Self {
+        let other_members = match store {
+            StoreAt::Replica(replica) => Some(replica.members.len().saturating_sub(1)),
+            StoreAt::Embedded(dir) if matches!(MemberRecord::read(dir), Ok(None)) => Some(0),
+            StoreAt::Embedded(dir) => noted_others(dir).map(|others| others.len()),
+            StoreAt::Etcd(_) => None,
+        };
+        let launcher = if data_mark == Some(Path::new(SERVICE_MARK)) {
+            Launcher::Service { has_node: Path::new(AGENT_MARK).exists() }
+        } else {
+            Launcher::Other
+        };
+
+        Recovery { store, launcher, other_members, snapshot: SnapshotDir(snapshot_dir).newest_valid() }
+    }
+
+    pub fn has_snapshot(&self) -> bool {
+        self.snapshot.is_some()
+    }
+
+    /// The text for the operator. A restore command is alone on the last line.
+    pub fn advice(&self) -> String {
+        match (self.other_members, &self.snapshot) {
+            (Some(0), Some(snapshot)) => format!(
+                "This command restores the newest valid snapshot, without the changes made since. It keeps the \
+                 snapshot and the damaged files:\n  {}",
+                self.restore_command(snapshot)
+            ),
+            (Some(0), None) => format!(
+                "This server has no valid snapshot. Take one from another place, or from a backup (minictl backup \
+                 fetch), and run:\n  {}",
+                self.restore_command(Path::new("/PATH/TO/SNAPSHOT.db"))
+            ),
+            (_, None) => self.member_remedy(),
+            (_, Some(snapshot)) => format!(
+                "{}\nIf no member has its data, the newest valid snapshot here is {}",
+                self.member_remedy(),
+                quote_path(snapshot)
+            ),
+        }
+    }
+
+    fn member_remedy(&self) -> String {
+        if self.other_members == Some(1) {
+            return "The other API server has the latest data, but no quorum. Run `minictl store snapshot FILE` there, \
+                    and restore that file (docs/guides/restore.md#from-a-remaining-member)."
+                .to_owned();
+        }
+
+        let steps = match (self.store, self.launcher) {
+            (StoreAt::Replica(_), _) => "Move --data-dir and any --data-mark away, and start this server again",
+            (_, Launcher::Service { .. }) => {
+                "Run `minictl token create --for=apiserver` on one of them, and `minictl join TOKEN` here"
+            }
+            (_, Launcher::Other) => {
+                "Move --data-dir and any --data-mark away, and start this server with a new --join token (minictl \
+                 token create --for=apiserver)"
+            }
+        };
+        format!("The other API servers have the data, so do not restore this one alone. {steps}.")
+    }
+
+    fn restore_command(&self, snapshot: &Path) -> String {
+        let snapshot = quote_path(snapshot);
+        let dir = quote_path(&self.store.dir().unwrap_or_default());
+        let in_place = format!("minictl store restore {snapshot} --data-dir {dir} --set-aside");
+
+        match (self.store, self.launcher) {
+            (StoreAt::Replica(replica), _) => format!("{in_place} {}", member_flags(replica)),
+            (_, Launcher::Service { has_node: true }) => format!("minictl init --restore {snapshot}"),
+            (_, Launcher::Service { has_node: false }) => format!("minictl init --restore {snapshot} --no-node"),
+            (_, Launcher::Other) => in_place,
+        }
+    }
+}
+
+/// The flags for a `--peers` list with one member.
+fn member_flags(replica: &Replica) -> String {
+    let peers: Vec<String> = replica.members.values().flatten().map(|url| format!("{}={url}", replica.name)).collect();
+
+    format!("--name={} --peers={}", shell_quote(&replica.name), shell_quote(&peers.join(",")))
+}
+
+/// The path as one word that works in any directory.
+fn quote_path(path: &Path) -> String {
+    let absolute = std::path::absolute(path).unwrap_or_else(|_| path.to_owned());
+
+    shell_quote(&absolute.to_string_lossy()).into_owned()
+}
+
+#[cfg(test)]
+mod tests {
+    use minipod_store::disk::DiskError;
+
+    use super::*;
+
+    #[test]
+    fn only_a_lone_server_is_told_to_restore_its_snapshot() {
+        let store = StoreAt::Embedded("/data".into());
+        let service = Launcher::Service { has_node: true };
+
+        for (launcher, other_members, expected) in [
+            (service, Some(0), "\n  minictl init --restore '/a b.db'"),
+            (Launcher::Service { has_node: false }, Some(0), "\n  minictl init --restore '/a b.db' --no-node"),
+            (Launcher::Other, Some(0), "\n  minictl store restore '/a b.db' --data-dir /data --set-aside"),
+            (service, Some(1), "`minictl store snapshot FILE` there"),
+            (service, Some(2), "`minictl join TOKEN` here"),
+            (service, None, "`minictl join TOKEN` here"),
+            (Launcher::Other, Some(2), "a new --join token"),
+        ] {
+            let advice = Recovery { store: &store, launcher, other_members, snapshot: Some("/a b.db".into()) }.advice();
+
+            assert!(advice.contains(expected), "{advice}");
+            assert_eq!(advice.contains("\n  minictl"), other_members == Some(0), "{advice}");
+        }
+    }
+
+    #[test]
+    fn a_full_disk_and_a_newer_format_are_no_damage() {
+        for (code, expected) in [(nix::libc::EIO, true), (nix::libc::ENOSPC, false), (nix::libc::EROFS, false)] {
+            let error = DiskError::new("open", Path::new("wal"), std::io::Error::from_raw_os_error(code));
+            assert_eq!(is_damaged_replica(&WalError::Disk(error).into()), expected);
+        }
+
+        assert!(!is_damaged_replica(&WalError::Version { file: "wal".into(), found: 9, known: 1 }.into()));
+    }
+}

@@ -1,0 +1,200 @@
+//! The snapshot directory. `NAME.db` and `NAME.db.keys` are the same files as those of `minictl store snapshot`.
+//! `NAME.db.json` has the metadata. It is written first and deleted last, so a crash leaves no file without an owner.
+
+use std::{
+    fs,
+    io::{self, ErrorKind},
+    os::unix::fs::DirBuilderExt as _,
+    path::{Path, PathBuf},
+};
+
+use minipod_fs::replace::{Fsync, ReadableBy, replace, sync_parent};
+use minipod_store::tool::verify_saved;
+
+use super::{
+    content::sha256,
+    policy::{self, Continuity, DiskSpace, Metadata, Position, Snapshot, Timing},
+};
+
+/// All attempts use the same temporary files, so that crashes do not fill the disk.
+const DRAFT: &str = "draft";
+const SMALL_DRAFT: &str = "draft.keys";
+const KEYS: &str = ".keys";
+const METADATA: &str = ".json";
+
+/// The directory, which need not exist.
+pub(crate) struct SnapshotDir(pub PathBuf);
+
+impl SnapshotDir {
+    /// The newest snapshot that a restore can use. This reads whole files.
+    pub fn newest_valid(&self) -> Option<PathBuf> {
+        let snapshots = self.list().ok()?;
+        let newest = snapshots.iter().rev().find(|snapshot| self.is_valid(snapshot))?;
+
+        Some(self.0.join(&newest.name))
+    }
+
+    fn is_valid(&self, snapshot: &Snapshot) -> bool {
+        let has_usable_keys = match (fs::read(self.beside(&snapshot.name, KEYS)), &snapshot.metadata) {
+            (Ok(keys), Some(metadata)) => sha256(&keys) == metadata.keys_digest,
+            (Ok(_), None) => true,
+            // Without the file, a restore keeps the keys of the data directory.
+            (Err(error), _) => error.kind() == ErrorKind::NotFound,
+        };
+
+        has_usable_keys && verify_saved(&self.0.join(&snapshot.name)).is_ok_and(|report| report.is_checked)
+    }
+
+    /// The snapshots that an API server has saved here, oldest first.
+    pub(super) fn list(&self) -> io::Result<Vec<Snapshot>> {
+        let mut snapshots = Vec::new();
+        for name in self.file_names()? {
+            let metadata = self.read_metadata(&name);
+            if metadata.is_some() || policy::is_scheduled_name(&name) {
+                snapshots.push(self.describe(name, metadata)?);
+            }
+        }
+
+        // Only the files of earlier versions lack a sequence number. Among them, a date in the future counts as oldest.
+        let now = minipod_clock::now();
+        snapshots.sort_by_cached_key(|snapshot| (snapshot.sequence(), snapshot.modified <= now, snapshot.name.clone()));
+        Ok(snapshots)
+    }
+
+    /// Lists the snapshots, and compares the datastore with the newest. A rollback is recorded on disk, because the
+    /// revision will catch up.
+    pub(super) fn compare_with(&self, now: &Position) -> io::Result<(Vec<Snapshot>, Continuity)> {
+        let snapshots = self.list()?;
+        let newest = snapshots.last().and_then(|newest| newest.metadata.clone().or_else(|| self.infer(newest, now)));
+        let Some(newest) = newest else { return Ok((snapshots, Continuity::Continues)) };
+
+        let continuity = policy::continuity(&newest, now);
+        if continuity == Continuity::WentBack && !newest.is_ahead {
+            self.write_metadata(&Metadata { is_ahead: true, ..newest })?;
+        }
+
+        Ok((snapshots, continuity))
+    }
+
+    /// The metadata for a snapshot of an earlier version, of which only the revision is known.
+    fn infer(&self, snapshot: &Snapshot, now: &Position) -> Option<Metadata> {
+        let revision = verify_saved(&self.0.join(&snapshot.name)).ok()?.revision;
+        let keys = fs::read(self.beside(&snapshot.name, KEYS)).unwrap_or_default();
+
+        Some(Metadata {
+            name: snapshot.name.clone(),
+            position: Position { revision, ..now.clone() },
+            keys_digest: sha256(&keys),
+            ..Metadata::default()
+        })
+    }
+
+    /// Creates the directory, and returns the path for the download.
+    pub(super) fn prepare_draft(&self) -> io::Result<PathBuf> {
+        fs::DirBuilder::new().recursive(true).mode(0o700).create(&self.0)?;
+
+        let draft = self.0.join(DRAFT);
+        remove_if_present(&draft)?;
+        Ok(draft)
+    }
+
+    /// Makes a snapshot of the complete download.
+    pub(super) fn commit_draft(&self, metadata: Metadata, keys: &str) -> io::Result<Snapshot> {
+        let file = self.0.join(&metadata.name);
+        if file.exists() {
+            return Err(io::Error::other(format!("{} exists already", metadata.name)));
+        }
+
+        self.write_metadata(&metadata)?;
+        self.write_private(&self.beside(&metadata.name, KEYS), keys.as_bytes())?;
+        fs::rename(self.0.join(DRAFT), &file)?;
+        sync_parent(&file)?;
+
+        self.describe(metadata.name.clone(), Some(metadata))
+    }
+
+    /// Deletes the snapshots beyond the limits, and what a crash has left of others.
+    pub(super) fn rotate(&self, timing: Timing, keep: usize) -> io::Result<()> {
+        let snapshots = self.list()?;
+        for old in policy::expired(&snapshots, timing, keep, self.space()?) {
+            self.remove(&old.name)?;
+        }
+
+        let cluster = snapshots.last().and_then(Snapshot::cluster);
+        for file in self.file_names()? {
+            if let Some(name) = file.strip_suffix(METADATA)
+                && let Some(metadata) = self.read_metadata(name)
+                && cluster == Some(metadata.position.cluster.as_str())
+                && !self.0.join(name).try_exists()?
+            {
+                self.remove(name)?;
+            }
+        }
+
+        Ok(())
+    }
+
+    pub(super) fn remove(&self, name: &str) -> io::Result<()> {
+        ["", KEYS, METADATA].into_iter().try_for_each(|suffix| remove_if_present(&self.beside(name, suffix)))
+    }
+
+    pub(super) fn space(&self) -> io::Result<DiskSpace> {
+        let disk = nix::sys::statvfs::statvfs(&self.0)?;
+
+        Ok(DiskSpace {
+            total_bytes: disk.blocks().saturating_mul(disk.fragment_size()),
+            free_bytes: disk.blocks_available().saturating_mul(disk.fragment_size()),
+        })
+    }
+
+    /// The names of the regular files.
+    fn file_names(&self) -> io::Result<Vec<String>> {
+        let entries = match fs::read_dir(&self.0) {
+            Err(error) if matches!(error.kind(), ErrorKind::NotFound | ErrorKind::NotADirectory) => {
+                return Ok(Vec::new());
+            }
+            entries => entries?,
+        };
+
+        let mut names = Vec::new();
+        for entry in entries {
+            let entry = entry?;
+            if entry.file_type()?.is_file() {
+                names.extend(entry.file_name().into_string().ok());
+            }
+        }
+
+        Ok(names)
+    }
+
+    fn describe(&self, name: String, metadata: Option<Metadata>) -> io::Result<Snapshot> {
+        let file = fs::metadata(self.0.join(&name))?;
+
+        Ok(Snapshot { name, bytes: file.len(), modified: file.modified()?, metadata })
+    }
+
+    fn read_metadata(&self, name: &str) -> Option<Metadata> {
+        let bytes = fs::read(self.beside(name, METADATA)).ok()?;
+
+        serde_json::from_slice::<Metadata>(&bytes).ok().filter(|metadata| metadata.name == name)
+    }
+
+    fn write_metadata(&self, metadata: &Metadata) -> io::Result<()> {
+        self.write_private(&self.beside(&metadata.name, METADATA), &serde_json::to_vec(metadata)?)
+    }
+
+    fn write_private(&self, path: &Path, bytes: &[u8]) -> io::Result<()> {
+        replace(path, &self.0.join(SMALL_DRAFT), bytes, ReadableBy::Owner, Fsync::ContentAndName)
+    }
+
+    fn beside(&self, name: &str, suffix: &str) -> PathBuf {
+        self.0.join(format!("{name}{suffix}"))
+    }
+}
+
+fn remove_if_present(path: &Path) -> io::Result<()> {
+    match fs::remove_file(path) {
+        Err(error) if error.kind() == ErrorKind::NotFound => Ok(()),
+        result => result,
+    }
+}
