@@ -3,6 +3,7 @@
 //!
 //! Each crate is on a floor and may depend only on crates of lower floors. This includes dev- and build-dependencies.
 
+mod data_deletion;
 mod docs;
 
 use serde_json::Value;

@@ -153,6 +153,8 @@ fn a_backup_brings_its_keys_and_without_them_everything_else_works() {
     let lost = restore("lost", &old, "old.db.keys is missing");
     assert!(lost.stdout_of(&["secrets", "rotate-key", "--discard-lost"]).contains("secret default/one deleted"));
     lost.plant("two");
+    // A Secret that the server can decrypt is not lost.
+    lost.stdout_of(&["secrets", "rotate-key", "--discard-lost"]);
     lost.shows(&["two"]);
     lost.await_file("pki/admin.conf");
     lost.stdout_of(&["--kubeconfig", path_str(&lost.dir.join("pki/admin.conf")), "get", "secret", "two"]);

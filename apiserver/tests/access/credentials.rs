@@ -77,6 +77,9 @@ async fn the_token_of_a_secret_ends_with_the_secret_or_its_account() {
     secure.add(token_secret("a", "bot", "")).await;
     admin.until_shown(&format!("{CORE}/events"), "FailedCreateToken").await;
     secure.add(object("ServiceAccount", "name: bot", "")).await;
+    let of_former_account = "kubernetes.io/service-account.name: bot, kubernetes.io/service-account.uid: former";
+    secure.add(object("Secret", &format!("name: opaque, annotations: {{{of_former_account}}}"), "")).await;
+    secure.add(token_secret("early", "bot-2", "")).await;
     let first = token_of(&admin, "a").await;
     assert_eq!(login(&first).await.expect("a login").user, "system:serviceaccount:default:bot");
     let data = admin.expect(&format!("GET {CORE}/secrets/a"), "{}", 200).await["data"].take();
@@ -101,6 +104,10 @@ async fn the_token_of_a_secret_ends_with_the_secret_or_its_account() {
     admin.expect(&format!("DELETE {CORE}/serviceaccounts/bot"), "{}", 200).await;
     admin.until_shown(&format!("{CORE}/secrets/copy"), "NotFound").await;
     refused(login(&of_copy).await, "ServiceAccount bot was deleted");
+
+    for look_alike in ["opaque", "early"] {
+        admin.expect(&format!("GET {CORE}/secrets/{look_alike}"), "{}", 200).await;
+    }
 }
 
 #[tokio::test]

@@ -339,3 +339,22 @@ async fn retention_by_age_keeps_the_last_backup_of_each_period_once_a_backup_is_
     let kept = Vec::from_iter(all.into_iter().map(|backup| backup.name).filter(|name| !gone.contains(name)));
     assert_eq!(kept, ["01-05T12", "01-31T12", "02-02T00", "02-28T12", "03-01T12", "03-08T12", "03-11T12", "03-12T12"]);
 }
+
+#[tokio::test]
+async fn a_deletion_spares_the_backup_of_the_same_name_in_another_namespace() {
+    let world = World::new();
+    for namespace in ["blog", "shop"] {
+        world.add_plan(namespace, "'0 3 * * *'").await;
+    }
+    world.pass_days(2).await;
+
+    let of_blog = world.backups("blog").await.unwrap();
+    let of_shop = world.backups("shop").await.unwrap();
+    assert_eq!(of_blog.len(), 2);
+    assert_eq!(of_blog[0].name, of_shop[0].name);
+
+    protect::delete(&*world, "blog", &of_blog[0]).await.unwrap();
+
+    assert_eq!(world.backups("blog").await.unwrap(), of_blog[1..]);
+    assert_eq!(world.backups("shop").await.unwrap(), of_shop);
+}
