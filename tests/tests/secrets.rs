@@ -101,7 +101,7 @@ fn a_new_cluster_has_a_secret_in_no_file_log_or_error() {
     // Check that the search works: it must find the value in a ConfigMap, which is not encrypted.
     planted::apply(&planted::secret("map").replace("Secret", "ConfigMap"), |apply| server.stdout_of(apply));
     server.stdout_of(&["store", "snapshot", path_str(&backup)]);
-    assert_eq!(planted::search(root.path()).len(), 2, "the log and the snapshot");
+    assert_eq!(planted::count_outside_snapshots(root.path()), 2, "the log and the snapshot");
 }
 
 #[test]
@@ -194,7 +194,8 @@ fn three_servers_rotate_while_one_is_away() {
     let newest = keys.split_whitespace().last().expect("a key");
     let state =
         |server: &Server| (server.await_file("pki/secrets.key").contains(newest), planted::search(&server.dir).len());
-    assert_eq!([&*a, b, c].map(state), [(true, 0), (true, 0), (false, 1)]);
+    assert_eq!([&*a, b].map(state), [(true, 0), (true, 0)]);
+    assert_eq!((state(c).0, planted::count_outside_snapshots(&c.dir)), (false, 1));
     b.plant("d");
 
     // Server c has missed the rotation. It must get the new key even when server a, which made the key, is down.
@@ -202,7 +203,8 @@ fn three_servers_rotate_while_one_is_away() {
     spawn(c, "c");
     c.shows(&["a", "b", "c", "d"]);
     c.await_file("purged");
-    assert_eq!(state(c), (true, 0));
+    assert_eq!(planted::count_outside_snapshots(&c.dir), 0);
+    until("c to replace its snapshots too", || if state(c) == (true, 0) { Ok(()) } else { Err(c.log()) });
     a.stdout_of(&["store", "verify", path_str(&a.dir)]);
 }
 
