@@ -611,3 +611,35 @@ fn a_namespace_keeps_only_its_newest_finished_requests() {
     let due = agenda(&world, Timers::steady(1_000_000)).into_iter().filter(|(_, due_ms)| *due_ms <= 1_000_000);
     assert_eq!(Vec::from_iter(due.map(|(job, _)| (job.action, job.key))), [(Action::Expire, "busy/at-1".to_owned())]);
 }
+
+#[test]
+fn an_idle_volume_is_only_checked_while_both_agents_can_confirm_it() {
+    let mut idle = with_standby(claim("data", "a"), 50);
+    idle.change_data(|data| data.standby_idle = true);
+    let mut lost = idle.clone();
+    lost.mark_lost();
+    let mut deleted = idle.clone();
+    deleted.meta_mut().deletion_timestamp = Some(at(900));
+
+    let cases: [(&str, Object, &[Action]); 7] = [
+        ("idle", idle.clone().into(), &[Action::CheckIdle]),
+        ("an older agent", node("b").into(), &[Action::EndIdle]),
+        ("an unreachable standby", with_checks(silent("b")).into(), &[Action::EndIdle]),
+        ("an unreachable source", with_checks(silent("a")).into(), &[Action::EndIdle, Action::FailOver]),
+        ("lost", lost.into(), &[Action::EndIdle, Action::FailOver]),
+        ("deleted", deleted.into(), &[Action::EndIdle]),
+        ("dated by a wrong clock", with_standby(idle.clone(), 5_000).into(), &[Action::EndIdle]),
+    ];
+    for (case, changed, expected) in cases {
+        let mut world = World::default();
+        world.put(with_checks(node("a"))).put(with_checks(node("b"))).put(idle.clone()).put(changed);
+
+        let actions: Vec<Action> = world.actions().into_iter().map(|(action, _)| action).collect();
+        assert_eq!(actions, expected, "{case}");
+    }
+}
+
+fn with_checks(mut node: Node) -> Node {
+    node.status_mut().declared_features.push(features::STANDBY_CHECKS.into());
+    node
+}

@@ -1,6 +1,9 @@
 //! The decisions about the size and the age of a claim with a standby copy.
 
-use minipod_apiserver_claim_data::decide::disk::{ResizeFailure, is_standby_old, record_size};
+use minipod_apiserver_claim_data::decide::{
+    disk::{ResizeFailure, is_standby_old, record_size},
+    idle::{snapshots_of_one_instant, with_latest_time},
+};
 use minipod_proto::{
     claim_data::{Policy, Standby, StandbyPolicy},
     claim_work::CopyName,
@@ -77,5 +80,34 @@ fn a_standby_copy_is_old_whatever_the_clock_said() {
         let mut data = stored("1Gi").data();
         data.standby = data.standby.filter(|_| has_copy);
         assert_eq!(is_standby_old(&data, now_ms, round_ms), is_old, "{has_copy} {now_ms} {round_ms}");
+    }
+}
+
+#[test]
+fn an_idle_copy_is_as_old_as_the_last_check_that_anybody_remembers() {
+    let copy = stored("1Gi").data().standby.expect("a copy");
+
+    for (case, confirmed_ms, time_ms) in [
+        ("both remember", [Some(890_000), Some(895_000)], 895_000),
+        ("one has restarted", [Some(890_000), None], 890_000),
+        ("both have restarted", [None, None], 100_000),
+        ("the record is newer", [Some(90_000), None], 100_000),
+        ("a clock was ahead", [Some(890_000), Some(999_000)], 890_000),
+    ] {
+        assert_eq!(with_latest_time(&copy, &confirmed_ms, 900_000).time_ms(), time_ms, "{case}");
+    }
+}
+
+#[test]
+fn a_promotion_takes_one_instant_although_rounds_have_skipped_claims() {
+    for (case, recorded, available, chosen) in [
+        ("as recorded", [5, 9], [vec![5], vec![8, 9]], [5, 9]),
+        ("an incomplete round", [5, 9], [vec![5, 10], vec![9]], [5, 9]),
+        ("a restored datastore", [2, 2], [vec![5], vec![9]], [5, 9]),
+        ("both", [2, 2], [vec![5, 10], vec![8, 9]], [5, 8]),
+        ("never an older one", [5, 9], [vec![5], vec![8]], [5, 9]),
+        ("an older agent", [5, 9], [vec![], vec![]], [5, 9]),
+    ] {
+        assert_eq!(snapshots_of_one_instant(&recorded, &available), chosen, "{case}");
     }
 }

@@ -65,6 +65,10 @@ pub struct DataRecord {
     /// The newest complete standby copy.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub standby: Option<Standby>,
+    /// Whether the volume was equal to its standby copy at the last check. The checks continue, but the copy's time is
+    /// stored again only when one of them fails or finds a change.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub standby_idle: bool,
     /// Why the last attempt to renew the standby copy has failed.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub standby_problem: String,

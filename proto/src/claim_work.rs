@@ -102,6 +102,14 @@ pub enum Work {
     Revive { claim: CopyName, epochs: Vec<u64>, next_epoch: Option<u64> },
     /// Finds or pulls an image as the start of a pod would. FAILED_PRECONDITION says why the pod could not get it.
     ProvideImage(WantedImage),
+    /// Syncs the claim's disk, compares the volume with its recorded snapshot, and reports [`Report::Compared`]. If
+    /// they are equal, older snapshots are deleted.
+    CompareSnapshot { claim: CopyName, snapshot: u64 },
+    /// Reports [`Report::Standby`]. `current_at_ms` is a time at which the volume was equal to the recorded `snapshot`:
+    /// the agent keeps it in memory, and deletes older snapshots. Without that time it changes nothing.
+    CheckStandby { claim: CopyName, snapshot: u64, current_at_ms: Option<i64> },
+    /// Reads the whole standby copy from the node's disk, checks its checksums, and reports [`Report::Verified`].
+    VerifyStandby { claim: CopyName },
 }
 
 /// An image that a pod will need.
@@ -164,6 +172,23 @@ pub enum Report {
     Damaged {
         part: Option<u8>,
     },
+    Compared {
+        is_unchanged: bool,
+    },
+    Standby(StandbyState),
+    Verified {
+        is_intact: bool,
+    },
+}
+
+/// What a node knows about its standby copy of a claim.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct StandbyState {
+    /// The complete snapshots, in ascending order.
+    pub snapshots: Vec<u64>,
+    /// The last time that [`Work::CheckStandby`] has given for the requested snapshot since the agent started.
+    pub current_at_ms: Option<i64>,
 }
 
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]

@@ -38,6 +38,7 @@ pub mod registry;
 pub mod rest;
 pub mod scale;
 pub mod sleeper;
+pub mod standby_disks;
 pub mod storage;
 pub mod target;
 pub mod wait;

@@ -109,6 +109,8 @@ pub struct ReplicaSeen {
     pub knows_additions: bool,
     /// See [`ReplicaSummary::knows_encryption`].
     pub knows_encryption: bool,
+    /// See [`ReplicaSummary::knows_idle_standby`].
+    pub knows_idle_standby: bool,
     /// See [`ReplicaSummary::written_ms`].
     pub written_ms: i64,
     /// See [`ReplicaSummary::snapshot_failure`].

@@ -59,6 +59,9 @@ pub struct ReplicaSummary {
     /// Why it cannot renew its certificate or the logins that it writes.
     #[prost(message, optional, tag = "32")]
     pub renewal_failure: Option<ServerFailure>,
+    /// Whether the server knows that the standby copy of an idle volume is newer than its stored time.
+    #[prost(bool, tag = "33")]
+    pub knows_idle_standby: bool,
 }
 
 /// Work of an API server that keeps failing.

@@ -497,6 +497,7 @@ impl CacheState {
                     flags: summary.flags,
                     knows_additions: summary.knows_additions,
                     knows_encryption: summary.knows_encryption,
+                    knows_idle_standby: summary.knows_idle_standby,
                     written_ms: summary.written_ms,
                     snapshot_failure: summary.snapshot_failure,
                     renewal_failure: summary.renewal_failure,

@@ -116,6 +116,11 @@ impl Agent {
         }
     }
 
+    /// Drops the bytes of this work as they arrive.
+    pub fn discard_bytes(&mut self) {
+        self.data = None;
+    }
+
     /// Passes the bytes of two works on to each other, as long as both run.
     pub fn connect(&mut self, other: &mut Agent) {
         let there = self.bytes_to(other);
@@ -145,6 +150,7 @@ fn party_of(work: &Work) -> Party {
     let claim = match work {
         Work::Promote { .. }
         | Work::Inspect { measure_ms: 0, .. }
+        | Work::CheckStandby { current_at_ms: None, .. }
         | Work::ServeDirectory { .. }
         | Work::ProvideImage(_) => None,
         Work::Inspect { claims, .. } | Work::Snapshot { claims, .. } => {
@@ -155,6 +161,9 @@ fn party_of(work: &Work) -> Party {
         | Work::Receive { claim }
         | Work::SendSnapshot { claim, .. }
         | Work::ReceiveSnapshot { claim, .. }
+        | Work::CompareSnapshot { claim, .. }
+        | Work::CheckStandby { claim, .. }
+        | Work::VerifyStandby { claim }
         | Work::Restore { claim, .. }
         | Work::Retire { claim }
         | Work::Remove { claim, .. }

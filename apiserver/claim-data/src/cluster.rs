@@ -28,6 +28,7 @@ use serde::Serialize;
 use crate::{
     agent::Agent,
     decide::author::author_of,
+    idle::Confirmations,
     places::Places,
     setback::{Attempt, Setback},
     turns::Turns,
@@ -52,6 +53,7 @@ pub struct Cluster {
     pub(crate) node_grace: Duration,
     pub(crate) places: Places,
     pub(crate) turns: Turns,
+    pub(crate) confirmations: Confirmations,
 }
 
 /// The state of a node and of its lease, with guards that make a transaction fail if either changes.
@@ -81,6 +83,7 @@ impl Cluster {
             node_grace,
             places: Places::default(),
             turns: Turns::default(),
+            confirmations: Confirmations::default(),
         })
     }
 

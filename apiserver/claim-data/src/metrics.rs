@@ -42,8 +42,8 @@ pub fn add(page: &Registry, view: &dyn ClusterView, now: Time) {
             let since_ms =
                 data.standby.map(|copy| copy.time_ms()).or(claim.meta().creation_timestamp.map(|it| it.unix_ms()));
             let help = "The age of the claim's standby copy; without a copy, the age of the claim.";
-            page.gauge("minipod_standby_age_seconds", &labels, help)
-                .set((now.unix_ms() - since_ms.unwrap_or(0)) / 1_000);
+            let age_ms = if data.standby_idle { 0 } else { now.unix_ms() - since_ms.unwrap_or(0) };
+            page.gauge("minipod_standby_age_seconds", &labels, help).set(age_ms / 1_000);
         }
     }
 }

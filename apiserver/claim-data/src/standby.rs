@@ -1,14 +1,15 @@
 //! Renews the standby copies of the claims of a pod. A *round* makes snapshots of all of them as of one instant, sends
-//! each to the second node, and records them in one transaction.
+//! each to the second node, and records them in one transaction. It skips the claims that have not changed.
 
 use std::{
+    collections::BTreeSet,
     sync::atomic::{AtomicU64, Ordering},
     time::{Duration, Instant},
 };
 
 use minipod_proto::{
     Kind, Resource,
-    claim_data::{DataRecord, Role, Standby},
+    claim_data::{Role, Standby},
     claim_work::{CopyName, Order, Report, Work},
     v1::PersistentVolumeClaim as Claim,
 };
@@ -25,6 +26,7 @@ use crate::{
         record,
         target::{Ranking, Search, check_disk},
     },
+    idle,
     setback::{Attempt, Setback},
     size,
 };
@@ -100,12 +102,12 @@ async fn renew_in_turn(cluster: &Cluster, claim: &Claim) -> Attempt<Duration> {
     let begun_ms = cluster.now_ms();
     let sent_bytes = AtomicU64::default();
     let renewed = match choose_node(cluster, &group).await {
-        Ok(target) => round(cluster, &group, &target, &sent_bytes).await,
+        Ok(target) => round_with(cluster, &group, &target, Scope::ChangedClaims, &sent_bytes).await,
         Err(setback) => Err(setback),
     };
     drop((turn, place));
     let previous_ms = match &renewed {
-        Ok(_) => data.standby.map_or(0, |copy| copy.time_ms()),
+        Ok(()) => data.standby.map_or(0, |copy| copy.time_ms()),
         Err(setback) => {
             tell_failure(cluster, &present, &group, setback).await?;
             begun_ms - RETRIED_WITHIN_MS
@@ -114,7 +116,7 @@ async fn renew_in_turn(cluster: &Cluster, claim: &Claim) -> Attempt<Duration> {
     for claim in &group.claims {
         size::warn_if_full(cluster, claim, previous_ms, sent_bytes.load(Ordering::Relaxed)).await;
     }
-    renewed.map(|_| pause)
+    renewed.map(|()| pause)
 }
 
 async fn tell_failure(cluster: &Cluster, claim: &Claim, group: &Group, setback: &Setback) -> Attempt<()> {
@@ -128,10 +130,12 @@ async fn tell_failure(cluster: &Cluster, claim: &Claim, group: &Group, setback: 
 async fn choose_node(cluster: &Cluster, group: &Group) -> Attempt<String> {
     let records: Vec<_> = group.claims.iter().map(Claim::data).collect();
     if let Some(copy) = records.iter().find_map(|data| data.standby.as_ref()) {
+        let is_recent =
+            records.iter().any(|data| data.standby_idle) || (cluster.now_ms() - copy.time_ms()).abs() < PATIENCE_MS;
         let exists = cluster.cache().has(Kind::Node, &copy.node);
         match cluster.check_node(&copy.node) {
             Ok(()) => return Ok(copy.node.clone()),
-            Err(silent) if exists && (cluster.now_ms() - copy.time_ms()).abs() < PATIENCE_MS => return Err(silent),
+            Err(silent) if exists && is_recent => return Err(silent),
             Err(_) => {}
         }
     }
@@ -167,45 +171,176 @@ pub async fn first_with_room(
     Err(unreachable.unwrap_or_else(|| Setback::Fail(ranking.why_none())))
 }
 
+/// What a round sends.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub enum Scope {
+    /// The differences of the claims that have changed.
+    ChangedClaims,
+    /// The differences of all claims, each from a new snapshot.
+    AllClaims,
+    /// All data of all claims. The new copies share no blocks with the previous ones.
+    AllData,
+}
+
+/// The round of a move, which skips no claim.
+pub async fn round(cluster: &Cluster, group: &Group, target: &str, progress: &AtomicU64) -> Attempt<()> {
+    round_with(cluster, group, target, Scope::AllClaims, progress).await
+}
+
 /// Copies the group's claims to `target`, and records the copies. Adds the sent bytes to `progress`.
-pub async fn round(cluster: &Cluster, group: &Group, target: &str, progress: &AtomicU64) -> Attempt<Standby> {
+pub async fn round_with(
+    cluster: &Cluster,
+    group: &Group,
+    target: &str,
+    scope: Scope,
+    progress: &AtomicU64,
+) -> Attempt<()> {
     let claims = group.claims.iter().map(|seen| cluster.claim(seen.namespace(), seen.name()));
     let records: Vec<_> = claims.map(|claim| Ok(claim?.data())).collect::<Attempt<_>>()?;
     let source = group.claims.first().and_then(Claim::node).unwrap_or_default();
     let now = cluster.registry().now();
-    let is_announced = |data: &DataRecord| {
-        data.standby.as_ref().is_some_and(|copy| copy.node == target)
-            || data.spares.iter().any(|it| it.role == Role::Standby && it.node == target && it.epoch == data.epoch)
-    };
-    if !records.iter().all(is_announced) {
+    if !records.iter().all(|data| record::has_standby_disk(data, target)) {
         cluster.change_records(&group.claims, |data| record::announce_copy(data, target, Role::Standby, now)).await?;
     }
-    let recorded: Vec<u64> = records.iter().map(|data| data.standby.as_ref().map_or(0, |it| it.snapshot)).collect();
-    let copies: Vec<CopyName> = group.claims.iter().map(CopyName::of).collect();
-    let nodes = [source, target];
-    let copy = cluster.while_heard(&nodes, async {
-        let work = Work::Snapshot { claims: copies.clone(), recorded: recorded.iter().copied().max().unwrap_or(0) };
-        let Some(Report::Snapshots(numbers)) = Agent::ask(&cluster.tunnels, source, &work).await? else {
-            return Err(wrong_answer(source));
-        };
-        let snapshot = numbers.first().copied().ok_or_else(|| wrong_answer(source))?;
-        for (claim, recorded) in copies.iter().zip(recorded.iter().copied()) {
-            let work = Work::ReceiveSnapshot { claim: claim.clone(), snapshot, recorded };
-            let receiver = Agent::start(&cluster.tunnels, target, &work).await?;
-            Transfer { cluster, source, claim, snapshot, progress }.run(receiver).await?;
+
+    let mut members = Vec::new();
+    for (claim, data) in group.claims.iter().zip(records) {
+        let is_skipped = scope == Scope::ChangedClaims && data.standby.as_ref().is_some_and(|copy| copy.node == target);
+        members.push(Member { claim, recorded: data.standby.unwrap_or_default(), is_skipped });
+    }
+
+    let mut round = Round { cluster, source, target, scope, progress, members };
+    let snapshot = cluster.while_heard(&[source, target], round.copy()).await?;
+
+    let no_failover = failover_obstacle(cluster, &Group::of(cluster.cache(), group.claims.clone()));
+    let copy = Standby { node: target.to_owned(), snapshot, time: now.into() };
+    cluster
+        .change_claims(&group.claims, &[], |position, claim| {
+            round.members[position].record(cluster, claim, &copy, &no_failover)
+        })
+        .await
+}
+
+/// Why the group's claims must not fail over; empty if they may.
+fn failover_obstacle(cluster: &Cluster, group: &Group) -> String {
+    let source = group.claims.first().and_then(Claim::node).unwrap_or_default();
+    let node = cluster.node_state(source).node;
+
+    node.and_then(|node| why_no_failover(cluster.cache(), &node, group)).unwrap_or_default()
+}
+
+/// Whether the claim's pods call for no round. A new pod can prevent a failover, or combine claims whose copies are on
+/// different nodes.
+pub fn record_fits_pods(cluster: &Cluster, claim: &Claim) -> Attempt<bool> {
+    let group = group_of(cluster, claim)?;
+    let data = claim.data();
+    let nodes: BTreeSet<String> = group.claims.iter().filter_map(|member| Some(member.data().standby?.node)).collect();
+
+    Ok(nodes.len() == 1 && (!data.fails_over() || data.no_failover == failover_obstacle(cluster, &group)))
+}
+
+/// See [`Work::Snapshot`]. Returns the number of the snapshots.
+pub async fn take_snapshots(cluster: &Cluster, source: &str, claims: Vec<CopyName>, recorded: u64) -> Attempt<u64> {
+    match Agent::ask(&cluster.tunnels, source, &Work::Snapshot { claims, recorded }).await? {
+        Some(Report::Snapshots(numbers)) => numbers.first().copied().ok_or_else(|| wrong_answer(source)),
+        _ => Err(wrong_answer(source)),
+    }
+}
+
+/// A claim in a round.
+struct Member<'a> {
+    claim: &'a Claim,
+    /// The copy before the round. Without one, its snapshot is 0.
+    recorded: Standby,
+    /// Whether that copy is current, as far as the round has checked.
+    is_skipped: bool,
+}
+
+impl Member<'_> {
+    /// Writes the result of the round into the stored `claim`.
+    fn record(&self, cluster: &Cluster, claim: &mut Claim, of_round: &Standby, no_failover: &str) -> Attempt<()> {
+        let before = claim.data();
+        let mut copy = of_round.clone();
+        if self.is_skipped {
+            let Some(stored) = before.standby.filter(|stored| stored.snapshot == self.recorded.snapshot) else {
+                return Err(Setback::Wait(format!("persistentvolumeclaim {:?} has changed", claim.name())));
+            };
+
+            // A busy neighbour causes no write to the record of an idle claim.
+            let stays_idle = before.standby_idle && idle::is_allowed(cluster, claim);
+            copy = if stays_idle { stored } else { Standby { time: copy.time, ..stored } };
         }
-        Ok(Standby { node: target.to_owned(), snapshot, time: now.into() })
-    });
-    let copy = copy.await?;
-    let present = Group::of(cluster.cache(), group.claims.clone());
-    let no_failover =
-        cluster.node_state(source).node.and_then(|node| why_no_failover(cluster.cache(), &node, &present));
-    let renew = |data: &mut DataRecord| {
-        record::renew_standby(data, &copy, now);
-        data.no_failover = no_failover.clone().filter(|_| data.fails_over()).unwrap_or_default();
-    };
-    cluster.change_records(&group.claims, renew).await?;
-    Ok(copy)
+
+        claim.change_data(|data| {
+            record::renew_standby(data, &copy, cluster.registry().now());
+            data.no_failover = if data.fails_over() { no_failover.to_owned() } else { String::new() };
+        });
+
+        if self.is_skipped && idle::is_allowed(cluster, claim) {
+            claim.change_data(|data| data.standby_idle = true);
+        }
+
+        Ok(())
+    }
+}
+
+/// The work of a round on its two nodes.
+struct Round<'a> {
+    cluster: &'a Cluster,
+    source: &'a str,
+    target: &'a str,
+    scope: Scope,
+    progress: &'a AtomicU64,
+    members: Vec<Member<'a>>,
+}
+
+impl Round<'_> {
+    /// Returns the number of the newest snapshot.
+    async fn copy(&mut self) -> Attempt<u64> {
+        let Round { cluster, source, target, scope, progress, .. } = *self;
+        let newest = self.members.iter().map(|member| member.recorded.snapshot).max().unwrap_or(0);
+
+        self.include_changed().await?;
+        if self.included().is_empty() {
+            return Ok(newest);
+        }
+
+        // The skipped claims are from the same instant only if they are still unchanged after the snapshots.
+        let mut snapshot = take_snapshots(cluster, source, self.included(), newest).await?;
+        while self.include_changed().await? {
+            snapshot = take_snapshots(cluster, source, self.included(), newest).await?;
+        }
+
+        for member in &self.members {
+            if member.is_skipped {
+                continue;
+            }
+
+            let claim = &CopyName::of(member.claim);
+            let work = Work::ReceiveSnapshot { claim: claim.clone(), snapshot, recorded: member.recorded.snapshot };
+            let receiver = Agent::start(&cluster.tunnels, target, &work).await?;
+            Transfer { cluster, source, claim, snapshot, scope, progress }.run(receiver).await?;
+        }
+
+        Ok(snapshot)
+    }
+
+    /// Stops skipping the claims whose copies are not current. Returns whether there were any.
+    async fn include_changed(&mut self) -> Attempt<bool> {
+        let mut has_found = false;
+        for member in &mut self.members {
+            if member.is_skipped && !idle::is_current(self.cluster, member.claim, &member.recorded).await? {
+                member.is_skipped = false;
+                has_found = true;
+            }
+        }
+
+        Ok(has_found)
+    }
+
+    fn included(&self) -> Vec<CopyName> {
+        self.members.iter().filter(|member| !member.is_skipped).map(|member| CopyName::of(member.claim)).collect()
+    }
 }
 
 /// The way of one snapshot.
@@ -214,12 +349,14 @@ struct Transfer<'a> {
     source: &'a str,
     claim: &'a CopyName,
     snapshot: u64,
+    scope: Scope,
     progress: &'a AtomicU64,
 }
 
 impl Transfer<'_> {
     async fn run(&self, mut receiver: Agent) -> Attempt<()> {
         let Some(Report::Snapshots(bases)) = receiver.next().await? else { return Err(receiver.failure().await) };
+        let bases = if self.scope == Scope::AllData { Vec::new() } else { bases };
         let work = Work::SendSnapshot { claim: self.claim.clone(), snapshot: self.snapshot, bases };
         let mut sender = Agent::start(&self.cluster.tunnels, self.source, &work).await?;
         let before = self.progress.load(Ordering::Relaxed);

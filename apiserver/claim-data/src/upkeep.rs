@@ -33,6 +33,7 @@ use crate::{
         record::{count_down, is_expired, may_be_last, needs_retiring, surplus, surplus_of_replaced},
         target::Search,
     },
+    idle,
     setback::{Attempt, Setback},
 };
 
@@ -221,7 +222,8 @@ pub(crate) async fn fail_over(cluster: &Cluster, claim: &Claim) -> Attempt<Durat
     } else if let Some(why) = Group::moving(cluster.cache(), claim).host_path_obstacle(&copy.node) {
         Some(format!("no automatic failover: {why}"))
     } else {
-        check_loss(policy, &copy, state.node.as_ref(), now, cluster.node_grace).err()
+        let oldest = idle::oldest_copy(cluster, &group.claims, &copy.node).await?;
+        check_loss(policy, oldest.as_ref().unwrap_or(&copy), state.node.as_ref(), now, cluster.node_grace).err()
     };
     let Some(refusal) = refusal else {
         let name = format!("failover-{}-{}", claim.uid(), copy.snapshot);

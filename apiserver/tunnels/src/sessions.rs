@@ -57,6 +57,7 @@ impl Identity {
             flags,
             knows_additions,
             knows_encryption,
+            knows_idle_standby: true,
             ..ReplicaSummary::default()
         }
     }

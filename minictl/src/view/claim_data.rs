@@ -45,6 +45,7 @@ pub fn table(all: &[PersistentVolumeClaim], measured: &[Measured], layout: Layou
         let data = claim.data();
         let size = measured.iter().find(|it| it.namespace == claim.namespace() && it.name == claim.name());
         let standby = match (&data.standby, data.standby_policy()) {
+            (Some(standby), _) if data.standby_idle => format!("{} (current)", standby.node),
             (Some(standby), _) => format!("{} ({})", standby.node, standby_age(standby, now)),
             (None, Some(_)) => "<missing>".to_owned(),
             (None, None) => NONE.to_owned(),
@@ -140,6 +141,7 @@ pub fn facts(claim: &PersistentVolumeClaim, measured: Option<&Measured>, now: Ti
     facts.extend(claim.resize_problem().map(|why| ("Size problem", why.to_owned())));
     facts.extend(data.why_held(claim.name()).map(|why| ("Held", why)));
     let standby = match (&data.standby, data.standby_policy()) {
+        (Some(standby), _) if data.standby_idle => format!("on node {}, current (the volume is idle)", standby.node),
         (Some(standby), _) => format!("on node {}, {} old", standby.node, standby_age(standby, now)),
         (None, Some(_)) => "none yet".to_owned(),
         (None, None) => "none".to_owned(),
@@ -186,7 +188,12 @@ fn ways_out(claim: &PersistentVolumeClaim, state: NodeState, now: Time) -> Vec<S
     let is_automatic = data.standby.is_some() && data.fails_over() && data.no_failover.is_empty();
     let mut lines = Vec::new();
     if let Some(standby) = &data.standby {
-        let copy = format!("the standby copy on node {}, which is {} old", standby.node, standby_age(standby, now));
+        let state = if data.standby_idle {
+            "was current at its last check".to_owned()
+        } else {
+            format!("is {} old", standby_age(standby, now))
+        };
+        let copy = format!("the standby copy on node {}, which {state}", standby.node);
         if is_automatic {
             lines.push(format!("  automatic failover: when the pod's lease has ended, the API server promotes {copy}"));
         } else {

@@ -7,15 +7,21 @@
 //! | `places.rs` | the names of a claim's copies; seals, retires and deletes them |
 //! | `transfer.rs` | sends and receives plain directories |
 //! | `standby.rs` | sends and receives snapshots, and promotes them |
+//! | `idle.rs` | checks, without writing, that a standby copy is still current |
+//! | `verify.rs` | reads a standby copy from the disk to find damage |
 //! | `pause.rs` | freezes the pods of claims for a limited time |
 //! | `backup.rs` | saves and restores |
 
 mod backup;
+mod idle;
 pub mod link;
 mod pause;
 mod places;
 mod standby;
+#[cfg(test)]
+mod standby_tests;
 mod transfer;
+mod verify;
 
 use std::collections::HashSet;
 use std::path::PathBuf;
@@ -25,6 +31,7 @@ use std::time::Duration;
 use minipod_proto::claim_work::{CopyName, Report, Work};
 use tonic::Status;
 
+use self::idle::Confirmations;
 use self::link::Link;
 use self::places::Places;
 use crate::freezer::Freezer;
@@ -43,6 +50,7 @@ pub struct ClaimData {
     /// The uids of the claims whose copies a work changes now.
     busy: Mutex<HashSet<String>>,
     freed: Condvar,
+    confirmations: Confirmations,
 }
 
 /// The right to change a claim's copies.
@@ -62,7 +70,14 @@ impl ClaimData {
     /// `node` is this node's name.
     #[must_use]
     pub fn new(node: String, paths: Paths, pods: Arc<PodStates>, freezer: Freezer) -> Self {
-        Self { node, places: Places { paths, pods }, freezer, busy: Mutex::default(), freed: Condvar::new() }
+        Self {
+            node,
+            places: Places { paths, pods },
+            freezer,
+            busy: Mutex::default(),
+            freed: Condvar::new(),
+            confirmations: Confirmations::default(),
+        }
     }
 
     /// Does a work.
@@ -84,6 +99,20 @@ impl ClaimData {
             Work::SendSnapshot { claim, snapshot, bases } => standby::send(places, &claim, snapshot, &bases, link),
             Work::ReceiveSnapshot { claim, snapshot, recorded } => {
                 self.in_turn(&claim, || standby::receive(places, &claim, snapshot, recorded, link))
+            }
+            Work::CompareSnapshot { claim, snapshot } => {
+                let is_unchanged = self.in_turn(&claim, || idle::compare(&places.existing(&claim)?, snapshot))?;
+                link.report(&Report::Compared { is_unchanged })
+            }
+            Work::CheckStandby { claim, snapshot, current_at_ms } => {
+                if let Some(time_ms) = current_at_ms {
+                    self.in_turn(&claim, || self.confirmations.confirm(places, &claim, snapshot, time_ms))?;
+                }
+                link.report(&Report::Standby(self.confirmations.state(&places.standby_disk(&claim)?, snapshot)))
+            }
+            Work::VerifyStandby { claim } => {
+                let disk = places.standby_disk(&claim)?;
+                link.report(&Report::Verified { is_intact: verify::is_intact(&disk, &link.stop)? })
             }
             Work::Promote { claim, snapshot, next_epoch } => {
                 link.report(&sealed(self.in_turn(&claim, || standby::promote(places, &claim, snapshot, next_epoch))?))

@@ -23,7 +23,7 @@ const PREFIX: &str = "snap-";
 /// The longest freeze for the snapshots of several claims. It usually takes a fraction of a second.
 const MAX_PAUSE: Duration = Duration::from_secs(30);
 
-fn name_of(number: u64) -> String {
+pub(super) fn name_of(number: u64) -> String {
     format!("{PREFIX}{number}")
 }
 
@@ -32,19 +32,22 @@ fn mark_of(disk: &Disk, number: u64) -> PathBuf {
 }
 
 /// The numbers of all snapshots in a disk, in ascending order.
-fn numbers(disk: &Disk) -> Vec<u64> {
+pub(super) fn numbers(disk: &Disk) -> Vec<u64> {
     let mut all: Vec<u64> = disk.subvolumes(PREFIX).iter().filter_map(|it| it[PREFIX.len()..].parse().ok()).collect();
     all.sort_unstable();
     all
 }
 
-fn complete(disk: &Disk) -> Vec<u64> {
+pub(super) fn complete(disk: &Disk) -> Vec<u64> {
     numbers(disk).into_iter().filter(|number| mark_of(disk, *number).exists()).collect()
 }
 
 /// The snapshots that stay: the one that the claim records, and the newest, which the API server may be recording.
+/// `recorded` may be the number of a round that has skipped this claim because it was unchanged.
 fn kept(complete: &[u64], recorded: u64) -> Vec<u64> {
-    complete.iter().copied().filter(|number| *number == recorded || Some(number) == complete.last()).collect()
+    let own = complete.iter().rfind(|number| **number <= recorded);
+
+    complete.iter().copied().filter(|number| Some(number) == own || Some(number) == complete.last()).collect()
 }
 
 /// Numbers only rise, also after the clock was ahead. The step then varies, because equal numbers of two claims stand
@@ -56,10 +59,14 @@ fn next_number(highest: u64, now_ms: u64) -> u64 {
 fn prune(disk: &Disk, recorded: u64) -> Result<(), FileError> {
     let kept = kept(&complete(disk), recorded);
     for number in numbers(disk).into_iter().filter(|number| !kept.contains(number)) {
-        let _ = std::fs::remove_file(mark_of(disk, number));
-        disk.delete_subvolume(&name_of(number))?;
+        delete(disk, number)?;
     }
     Ok(())
+}
+
+pub(super) fn delete(disk: &Disk, number: u64) -> Result<(), FileError> {
+    let _ = std::fs::remove_file(mark_of(disk, number));
+    disk.delete_subvolume(&name_of(number))
 }
 
 /// The disk of a claim's directory.
@@ -140,6 +147,10 @@ pub(super) fn receive(places: &Places, claim: &CopyName, number: u64, recorded: 
     places.check_epoch(claim)?;
     let disk = places.standby_disk(claim)?;
     let size = claim.disk_bytes.unwrap_or_default();
+    if matches!(disk.file().try_exists(), Ok(false)) {
+        // A deleted file stays mounted, but whatever it received would be gone after a reboot.
+        disk.unmount().map_err(failed)?;
+    }
     disk.provide_or_keep(size).map_err(failed)?;
     // Before the prune, the disk is still as full as the last round has left it.
     disk.make_room(size);
@@ -204,6 +215,7 @@ mod tests {
     fn the_recorded_and_the_newest_snapshot_stay() {
         assert_eq!(kept(&[3, 5, 7, 9], 5), [5, 9]);
         assert_eq!(kept(&[3, 5], 5), [5]);
+        assert_eq!(kept(&[3, 5, 9], 7), [5, 9], "round 7 has skipped the claim");
         assert_eq!(kept(&[3], 0), [3], "a copy that is not recorded yet");
     }
 

@@ -20,6 +20,7 @@ use minipod_fs::replace::sync_parent;
 use minipod_fs::{FileError, file_error, ignore_absence};
 use minipod_proto::claim_work::disk_file_bytes;
 use nix::mount::{MntFlags, umount2};
+use nix::sys::statvfs::FsFlags;
 
 use super::is_mount_point;
 
@@ -82,7 +83,7 @@ pub fn failure(program: &str, stderr: &[u8]) -> io::Error {
     io::Error::other(format!("{program}: {}", words.join(" ")))
 }
 
-pub(super) fn btrfs(words: &str, paths: &[&Path]) -> io::Result<String> {
+pub(crate) fn btrfs(words: &str, paths: &[&Path]) -> io::Result<String> {
     run(Command::new("btrfs").args(words.split(' ')).args(paths))
 }
 
@@ -115,7 +116,7 @@ impl Disk {
         self.top.file_name().and_then(OsStr::to_str).unwrap_or_default()
     }
 
-    fn file(&self) -> PathBuf {
+    pub(crate) fn file(&self) -> PathBuf {
         self.top.with_added_extension("img")
     }
 
@@ -166,6 +167,11 @@ impl Disk {
         Ok(size.blocks_available().saturating_mul(size.fragment_size()))
     }
 
+    /// Whether btrfs has made the disk read-only, as it does after an error.
+    pub(crate) fn is_read_only(&self) -> bool {
+        nix::sys::statvfs::statvfs(&self.top).is_ok_and(|state| state.flags().contains(FsFlags::ST_RDONLY))
+    }
+
     /// Lets a nearly full disk grow by a step, at most to that of a claim of twice the size. Snapshots can fill a disk,
     /// because each keeps partly overwritten extents of its own.
     pub fn make_room(&self, claim_bytes: u64) {
@@ -201,7 +207,7 @@ impl Disk {
         run(&mut mount).map(drop).map_err(file_error("mount the disk", &self.file()))
     }
 
-    fn unmount(&self) -> Result<(), FileError> {
+    pub(crate) fn unmount(&self) -> Result<(), FileError> {
         if self.top.exists() && is_mount_point(&self.top)? {
             umount2(&self.top, MntFlags::MNT_DETACH).map_err(|errno| file_error("unmount", &self.top)(errno.into()))?;
         }

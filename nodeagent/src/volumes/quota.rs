@@ -107,7 +107,10 @@ fn write_note(disk: &Disk, name: &str, text: &str) -> io::Result<File> {
 }
 
 fn limit_group(subvolume: &Path, bytes: u64) -> io::Result<()> {
-    btrfs(&format!("qgroup limit {bytes}"), &[subvolume]).map(drop)
+    let id = btrfs("inspect-internal rootid", &[subvolume])?;
+
+    // The request goes through the top of the disk: a subvolume that is over its quota can refuse even a higher limit.
+    btrfs(&format!("qgroup limit {bytes} 0/{}", id.trim()), &[&subvolume.join("..")]).map(drop)
 }
 
 /// Gives a subvolume this size, or the largest one that the disk holds. A size is never lowered.

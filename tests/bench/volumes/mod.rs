@@ -41,6 +41,8 @@ enum Part {
     Freeze,
     /// pgbench on a claim with a standby copy, and the age of that copy.
     Standby,
+    /// The disk writes of an idle volume with a standby copy.
+    IdleStandby,
     /// From the loss of a node until its pod writes to the standby copy.
     Failover,
     /// The daemons' memory during moves and backups of few and of many bytes.
@@ -79,6 +81,7 @@ async fn measure(part: Part, divisor: u64) -> Result<(), Failure> {
         Part::SmallFiles => copies::small_files(divisor).await,
         Part::Freeze => pauses::freeze(divisor).await,
         Part::Standby => standby::pgbench().await,
+        Part::IdleStandby => standby::idle_writes().await,
         Part::Failover => standby::failover().await,
         Part::Memory => memory::by_size(divisor).await,
         Part::ManyFiles => memory::million_files(divisor).await,

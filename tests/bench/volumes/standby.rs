@@ -1,13 +1,14 @@
-//! The costs of a standby copy for a database, the age of the copy, and the time of a failover.
+//! The costs of a standby copy for a database and for an idle volume, the age of the copy, and the time of a failover.
 
 use std::time::{Duration, Instant};
 
 use minipod_proto::claims;
 use minipod_tests::databases::{Databases, Engine, Options, now_ms};
+use minipod_tests::standby_disks::{device_writes, disk_file};
 use minipod_tests::wait;
 
 use super::Failure;
-use super::site::{AUTOMATIC, CLAIM, NODES, STANDBY, Site};
+use super::site::{AUTOMATIC, CLAIM, MB, NODES, STANDBY, Site};
 use crate::{figure, millis, percentile};
 
 const TURNS: u32 = 2;
@@ -19,6 +20,29 @@ const AGE_PERIOD: Duration = Duration::from_millis(100);
 /// The time between two heartbeats of an agent.
 const HEARTBEAT: Duration = Duration::from_secs(5);
 const LOSSES: u32 = 2;
+/// Two commit intervals of btrfs.
+const IDLE_TIME: Duration = Duration::from_secs(60);
+const DAY: Duration = Duration::from_secs(86_400);
+
+/// The bytes that reach the loop devices of both nodes while nobody writes to the volume, scaled to a day.
+pub async fn idle_writes() -> Result<(), Failure> {
+    let site = Site::with_claim(STANDBY).await?;
+    until_new_copy(&site, CLAIM).await;
+    tokio::time::sleep(IDLE_TIME / 4).await;
+
+    let before = written_bytes(&site).await;
+    tokio::time::sleep(IDLE_TIME).await;
+    let megabytes = (written_bytes(&site).await - before) as f64 / MB as f64;
+
+    figure("standby_idle_writes_mb_per_day", megabytes * DAY.div_duration_f64(IDLE_TIME));
+    site.stop()
+}
+
+async fn written_bytes(site: &Site) -> u64 {
+    let claim = site.claim(CLAIM).await;
+
+    (0..NODES.len()).map(|node| device_writes(&disk_file(&site.slot().node_data_dir(node), &claim)).bytes).sum()
+}
 
 /// pgbench runs at full speed, in turns on a plain directory and on a claim with a standby copy. The age counts only
 /// during the turns of that claim.
@@ -61,7 +85,9 @@ async fn record_ages(site: &Site, claim: &str, ages_s: &mut Vec<f64>) -> Failure
     loop {
         let data = site.claim(claim).await.data();
         let Some(copy) = &data.standby else { return format!("the claim {claim} has no copy: {data:?}").into() };
-        ages_s.push((now_ms() as i64 - copy.time_ms()) as f64 / 1000.0);
+        if !data.standby_idle {
+            ages_s.push((now_ms() as i64 - copy.time_ms()) as f64 / 1000.0);
+        }
         tokio::time::sleep(AGE_PERIOD).await;
     }
 }
@@ -70,7 +96,7 @@ async fn until_new_copy(site: &Site, claim: &str) {
     let began_ms = now_ms() as i64;
     wait::until("a new standby copy", || async {
         let data = site.claim(claim).await.data();
-        if data.standby.as_ref().is_some_and(|copy| copy.time_ms() > began_ms) {
+        if data.standby_idle || data.standby.as_ref().is_some_and(|copy| copy.time_ms() > began_ms) {
             Ok(())
         } else {
             Err(format!("{data:?}"))

@@ -5,7 +5,7 @@ use minipod_client::Query;
 use minipod_proto::Resource;
 use minipod_proto::v1::{PersistentVolumeClaim, Pod};
 use minipod_tests::cluster::{Cluster, bin_dir};
-use minipod_tests::wait;
+use minipod_tests::{standby_disks, wait};
 
 use super::user::User;
 
@@ -147,6 +147,16 @@ pub async fn node_of(cluster: &Cluster, name: &str) -> String {
 
 /// Waits until the claim's standby copy has every write before `time_ms`.
 pub async fn until_standby_has(cluster: &Cluster, name: &str, time_ms: u64) {
-    let is_new = |claim: &PersistentVolumeClaim| claim.data().standby.filter(|copy| copy.time_ms() >= time_ms as i64);
-    until_claim(cluster, name, "a new standby copy", is_new).await;
+    until_claim(cluster, name, "a new standby copy", |claim| {
+        let data = claim.data();
+        let copy = data.standby.filter(|copy| copy.time_ms() >= time_ms as i64);
+
+        // The record of an idle volume does not say when it was last checked.
+        if copy.is_none() && data.standby_idle {
+            standby_disks::provoke_round(claim);
+        }
+
+        copy
+    })
+    .await;
 }

@@ -9,7 +9,7 @@ use minipod_tests::databases::{Databases, Engine, Options, now_ms};
 use minipod_tests::faults::StalledDisk;
 use minipod_tests::rest::Rest;
 use minipod_tests::target::Target;
-use minipod_tests::wait;
+use minipod_tests::{standby_disks, wait};
 
 use super::claims::{
     Keeper, claim, claim_manifest, node_of, other_node, standby_class, two_nodes, until_claim, until_standby_has,
@@ -53,13 +53,11 @@ async fn a_standby_claim_has_a_size_and_tells_its_state() {
     let backup = admin.ok("backup create -o name").trim().to_owned();
     until_standby_has(&cluster, "files", now_ms()).await;
     let node = node_of(&cluster, "files").await;
-    let standby = format!("on node {}, ", other_node(&node));
+    let standby = format!("on node {}, current", other_node(&node));
     let saved = format!("{backup} in destination default, ");
     for line in ["describe pvc files", "why files"] {
         let said = admin.until_says(line, &[&node, "24", " in 2 files", &standby, &saved]).await;
-        for fact in [&standby, &saved] {
-            assert!(said.lines().any(|line| line.contains(fact) && line.ends_with("s old")), "{said}");
-        }
+        assert!(said.lines().any(|line| line.contains(&saved) && line.ends_with("s old")), "{said}");
     }
     admin.until_says("volume list", &[&node, other_node(&node), "24", "128Mi"]).await;
     let target = Target::read(&cluster.local.admin_kubeconfig()).expect("a server");
@@ -120,6 +118,7 @@ async fn a_promotion_waits_for_the_agent_that_has_the_copy() {
     let standby_dir = cluster.local.names().node_data_dir((lost == "node-a").into());
     until_standby_has(&cluster, "files", now_ms()).await;
     let stalled = StalledDisk::at(standby_dir.join("claims/.disks").join(claim(&cluster, "files").await.uid()));
+    standby_disks::provoke_round(&claim(&cluster, "files").await);
     admin.until_says("events --for pvc/files", &["StandbyOld", "much older"]).await;
     drop(stalled);
     until_standby_has(&cluster, "files", now_ms()).await;

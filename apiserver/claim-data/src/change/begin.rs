@@ -10,7 +10,7 @@ use minipod_proto::{
     v1::{PersistentVolumeClaim as Claim, Time},
 };
 
-use super::{choice::WithoutImage, source::Source, status::Status};
+use super::{choice::WithoutImage, source::Source, status::Status, verify::Verification};
 use crate::{
     Cluster,
     agent::Agent,
@@ -22,7 +22,7 @@ use crate::{
         proof::{Proof, proof, why_missing},
         restore::replaced_together,
     },
-    future_pods,
+    future_pods, idle,
     places::Place,
     setback::{Attempt, Setback},
     upkeep::PROMOTED,
@@ -224,7 +224,7 @@ impl Beginning<'_> {
         let Beginning { cluster, status, .. } = self;
         let from = self.node().to_owned();
         let copies: Option<Vec<_>> = self.group.claims.iter().map(|claim| claim.data().standby).collect();
-        let Some((copies, copy)) = copies.zip(self.first.data().standby) else {
+        let Some((recorded, copy)) = copies.zip(self.first.data().standby) else {
             let why = if has_standby(&self.first) {
                 "no complete standby copy yet"
             } else {
@@ -239,9 +239,8 @@ impl Beginning<'_> {
             return Err(Setback::Fail(why));
         }
         let ended = self.fence()?;
-        if ended.is_none()
-            && Agent::inspect(&cluster.tunnels, &from, &self.copies(), 0).await?.claims.iter().all(|it| it.exists)
-        {
+        let survivors = if ended.is_none() { self.claims_with_data().await? } else { Vec::new() };
+        if survivors.len() == self.group.claims.len() {
             if status.has_cause(data_kinds::FAILOVER) {
                 return Ok(Begun::Needless);
             }
@@ -252,10 +251,17 @@ impl Beginning<'_> {
         if !cluster.cache().has(Kind::Node, &copy.node) {
             return Err(Setback::Fail(format!("node {}, which had the copy, is deleted: restore a backup", copy.node)));
         }
+        if !survivors.is_empty() {
+            // These claims leave good data behind, because their pods also have a claim that is lost.
+            let group = &Group { claims: survivors, pods: Vec::new() };
+            let verification = Verification { cluster, group, target: &copy.node, has_turn: true };
+            cluster.while_heard(&[&from, &copy.node], verification.run()).await?;
+        }
         // A node may be away without being marked as silent. After the hold, that would use up an attempt.
         let found = cluster.inspect(&copy.node, &self.copies(), 0).await?;
+        let copies = idle::copies_to_promote(cluster, &self.group.claims).await?;
         // A store that comes from a backup names a snapshot that the node has replaced since.
-        let newer = found.newest_snapshot.filter(|newest| copies.iter().all(|copy| copy.snapshot < *newest));
+        let newer = found.newest_snapshot.filter(|newest| recorded.iter().all(|copy| copy.snapshot < *newest));
         let recorded_ms = copies.iter().map(|copy| copy.time_ms()).min().unwrap_or_default();
         let since = Time::from_unix_ms(recorded_ms.max(self.time_of_snapshot_ms(newer)));
         status.change(|progress| progress.data_time = Some(since));
@@ -266,6 +272,14 @@ impl Beginning<'_> {
         let source = Source::Standby(copies.iter().map(|copy| newer.unwrap_or(copy.snapshot)).collect());
         let change = self.change(copy.node, source, (PROMOTED, message));
         Ok(Begun::Change(Box::new(Change { ended, former: Role::SetAside, ..change })))
+    }
+
+    /// The claims whose directories their node still has.
+    async fn claims_with_data(&self) -> Attempt<Vec<Claim>> {
+        let inspection = Agent::inspect(&self.cluster.tunnels, self.node(), &self.copies(), 0).await?;
+        let claims = self.group.claims.iter().zip(inspection.claims);
+
+        Ok(claims.filter(|(_, found)| found.exists).map(|(claim, _)| claim.clone()).collect())
     }
 
     /// A snapshot's number is its time on the clock of its node. Returns 0 if that time cannot be right.

@@ -19,12 +19,18 @@ use super::{
     pause_after,
     source::Source,
     status::Status,
+    verify::Verification,
 };
 use crate::{
     Cluster,
     agent::{Agent, wrong_answer},
     cluster::{POLL, at_step, reading_turns, uids},
-    decide::{agenda::is_drained, group::Group, images::wanted_by, record},
+    decide::{
+        agenda::is_drained,
+        group::{Group, has_standby},
+        images::wanted_by,
+        record,
+    },
     setback::{Attempt, Setback},
     turns::Turn,
     upkeep,
@@ -34,6 +40,8 @@ use crate::{
 const BACKUPS_WAIT: Duration = Duration::from_secs(5);
 /// The longest pause between two looks at pods that end.
 const MAX_POLL: Duration = Duration::from_secs(2);
+/// A move that has waited this long, for example for a disruption budget, verifies the standby copies again.
+const VERIFICATION_LIFETIME: Duration = Duration::from_secs(3_600);
 
 /// The result of a switch.
 pub struct Stopped {
@@ -67,13 +75,15 @@ pub async fn switch(cluster: &Cluster, change: &mut Change, status: &Status) -> 
     nodes
         .extend(change.group.claims.iter().find_map(Claim::node).filter(|_| change.ended.is_none()).map(str::to_owned));
     let nodes: Vec<&str> = nodes.iter().map(String::as_str).collect();
-    cluster.while_heard(&nodes, Switch { cluster, change, status }.run()).await
+    cluster.while_heard(&nodes, Switch { cluster, change, status, verified_at: None }.run()).await
 }
 
 struct Switch<'a> {
     cluster: &'a Cluster,
     change: &'a mut Change,
     status: &'a Status,
+    /// When the standby copies were last verified.
+    verified_at: Option<Instant>,
 }
 
 impl Switch<'_> {
@@ -140,6 +150,9 @@ impl Switch<'_> {
             place = Some(status.place(cluster).await);
             status.set(Phase::Copying, format!("node {} is getting the latest changes", self.change.target));
         }
+        if is_move {
+            Box::pin(self.verify_standby_copies()).await?;
+        }
         self.change.source.catch_up(cluster, &self.change.target).await?;
         if is_move {
             // During a long copy the node may have collected an image, or the pods may have got another one.
@@ -151,6 +164,24 @@ impl Switch<'_> {
             }
         }
         drop(place);
+        Ok(())
+    }
+
+    /// Brings the standby copies on the target up to date, and verifies them.
+    async fn verify_standby_copies(&mut self) -> Attempt<()> {
+        let Change { group, target, source, .. } = &mut *self.change;
+        let claims: Vec<Claim> = group.claims.iter().filter(|claim| has_standby(claim)).cloned().collect();
+        if claims.is_empty() || self.verified_at.is_some_and(|time| time.elapsed() < VERIFICATION_LIFETIME) {
+            return Ok(());
+        }
+
+        let copied = source.catch_up(self.cluster, target).await;
+
+        self.status.set(Phase::Copying, format!("node {target} is verifying its copy"));
+        let group = &Group { claims, pods: Vec::new() };
+        Verification { cluster: self.cluster, group, target, has_turn: false }.run_after(copied).await?;
+        self.verified_at = Some(Instant::now());
+
         Ok(())
     }
 
@@ -196,7 +227,7 @@ impl Switch<'_> {
     }
 
     async fn hold(&self) -> Attempt<Hold> {
-        let Switch { cluster, change, status } = self;
+        let Switch { cluster, change, status, .. } = self;
         let group = &change.group;
         let from = group.claims.iter().find_map(Claim::node).unwrap_or_default();
         if status.has_cause(data_kinds::DRAIN) && !is_drained(cluster.cache(), from) {

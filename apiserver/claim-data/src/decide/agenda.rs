@@ -19,6 +19,7 @@ use minipod_volume_binding::LEAVE_CLAIMS;
 use serde::de::IgnoredAny;
 
 use super::{
+    idle::may_be_idle,
     location::is_used,
     plan,
     record::{may_be_last, needs_retiring, next_step_ms},
@@ -32,7 +33,7 @@ const MAX_FINISHED: usize = 500;
 const CARE_SECONDS: i64 = 24 * 3_600;
 const CARE_RETRY_SECONDS: i64 = 3 * 3_600;
 /// The clocks of two API servers may differ by this much.
-const SKEW_MS: i64 = 2_000;
+pub(super) const SKEW_MS: i64 = 2_000;
 
 /// The kinds whose changes can change the agenda.
 pub const KINDS: [Kind; 7] = [
@@ -75,6 +76,10 @@ pub enum Action {
     Care,
     /// Brings the standby copy of a claim up to date.
     RenewStandby,
+    /// Checks that an idle volume is still equal to its standby copy.
+    CheckIdle,
+    /// Stores the time of a standby copy that can no longer count as idle, without waiting for the next check.
+    EndIdle,
     /// Ends a hold that nobody needs, and retires or deletes spare copies.
     Tidy,
     /// Writes the events about the writes that promotions have lost.
@@ -90,7 +95,7 @@ pub type Due = (Job, i64);
 
 /// Whether the job can be given up at any moment without a trace, and so needs no leader until it finds work.
 pub fn only_looks(action: Action) -> bool {
-    matches!(action, Action::Drain | Action::FailOver)
+    matches!(action, Action::Drain | Action::FailOver | Action::CheckIdle)
 }
 
 /// All jobs that the objects of the cluster need, now or later.
@@ -143,6 +148,10 @@ pub fn agenda(view: &dyn ClusterView, timers: Timers) -> Vec<Due> {
         }
     }
     for claim in view.list(Kind::PersistentVolumeClaim, "").iter().filter_map(|object| object.as_claim()) {
+        if claim.data().standby_idle {
+            let action = if may_be_idle(view, claim, now_ms) { Action::CheckIdle } else { Action::EndIdle };
+            add(action, Kind::PersistentVolumeClaim, claim.key(), claim.uid(), 0);
+        }
         for (action, due_ms) in of_claim(view, claim, &running, timers) {
             add(action, Kind::PersistentVolumeClaim, claim.key(), claim.uid(), due_ms);
         }
@@ -207,6 +216,10 @@ fn of_claim(view: &dyn ClusterView, claim: &Claim, running: &BTreeSet<String>, t
 
 /// A round begins after half of the wanted age, so that it may take the other half.
 fn renew_at_ms(claim: &Claim, data: &DataRecord, now_ms: i64) -> Option<i64> {
+    if data.standby_idle {
+        return None;
+    }
+
     let pause_ms = i64::from(data.standby_policy()?.max_age_seconds) * 500;
     let must_grow = claim.size_bytes() > claim.capacity_bytes() && claim.resize_problem().is_none();
     let copy = data.standby.as_ref().filter(|copy| !must_grow && copy.time_ms() <= now_ms + SKEW_MS);

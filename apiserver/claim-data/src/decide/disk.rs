@@ -49,6 +49,7 @@ pub fn is_standby_old(data: &DataRecord, now_ms: i64, round_ms: i64) -> bool {
     let Some(policy) = data.standby_policy() else { return false };
     let limit_ms = policy.old_after_ms();
     match &data.standby {
+        Some(_) if data.standby_idle => false,
         Some(copy) => (now_ms - copy.time_ms()).max(round_ms) > limit_ms,
         None => round_ms > limit_ms.max(FIRST_COPY_MS),
     }

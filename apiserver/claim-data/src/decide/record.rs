@@ -133,7 +133,26 @@ pub fn renew_standby(data: &mut DataRecord, copy: &Standby, now: Time) {
     if let Some(former) = data.standby.replace(copy.clone()).filter(|former| former.node != copy.node) {
         data.add_spare(spare(&former.node, epoch, Role::Standby, Some(0), now));
     }
+    data.standby_idle = false;
     data.standby_problem.clear();
+}
+
+/// Whether `node` has a standby copy of the claim's present epoch, complete or not.
+pub fn has_standby_disk(data: &DataRecord, node: &str) -> bool {
+    data.standby.as_ref().is_some_and(|copy| copy.node == node)
+        || data
+            .spares
+            .iter()
+            .any(|spare| spare.role == Role::Standby && spare.node == node && spare.epoch == data.epoch)
+}
+
+/// Records that the standby copy on `node` is damaged, so that nothing promotes it.
+pub fn withdraw_standby(data: &mut DataRecord, node: &str, now: Time) {
+    if data.standby.take_if(|copy| copy.node == node).is_some() {
+        data.standby_idle = false;
+    }
+
+    announce_copy(data, node, Role::Standby, now);
 }
 
 /// Gives the claim its new directory.
@@ -160,6 +179,7 @@ pub fn commit(claim: &mut Claim, commit: &Commit<'_>) {
         data.epoch = hold.epoch;
         data.changed_by.clone_from(&hold.by);
         data.hold = None;
+        data.standby_idle = false;
         data.awaits_restore = false;
         data.standby_problem.clear();
         data.no_failover.clear();

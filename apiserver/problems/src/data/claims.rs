@@ -93,7 +93,8 @@ fn find_loss(look: &mut Look, claim: &Claim, data: &DataRecord, plans: &[&Backup
     problem.command = command.unwrap_or(problem.command);
     let automatic = data.standby.as_ref().filter(|_| data.fails_over() && data.no_failover.is_empty());
     let promoted_ms = automatic.map(|copy| look.timers.end_ms(copy.time_ms(), look.patience.ms(START_S) / 1_000));
-    let is_taken_care_of = is_changing || promoted_ms.is_some_and(|time_ms| !look.has_come_ms(time_ms));
+    let is_taken_care_of =
+        is_changing || promoted_ms.is_some_and(|time_ms| data.standby_idle || !look.has_come_ms(time_ms));
     report_unless(look, is_taken_care_of && !look.has_begun(&problem.id), None, problem);
 }
 
@@ -157,6 +158,7 @@ fn has_data(claim: &Claim) -> bool {
 fn find_old_standby(look: &mut Look, claim: &Claim, data: &DataRecord, change: Option<Option<Time>>) {
     let Some(policy) = data.standby_policy() else { return };
     let (state, since) = match &data.standby {
+        Some(_) if data.standby_idle => return,
         Some(copy) => {
             let (time, old_ms) =
                 (Time::from_unix_ms(copy.time_ms()), copy.time_ms().saturating_add(policy.old_after_ms()));

@@ -81,13 +81,20 @@ fn outcome(claim: &str, status: &Progress) -> String {
 pub async fn promote(connection: &Connection, options: &PromoteArgs) -> Result<(), CliError> {
     let claim = operations::directory_claim(connection, &options.claim).await?;
     let name = claim.name();
-    let Some(standby) = claim.data().standby else {
+    let Some(mut standby) = claim.data().standby else {
         let hint = format!("see its copies and backups: minictl why pvc/{name} -n {}", claim.namespace());
         return Err(CliError::failed(format!("persistentvolumeclaim {name:?} has no standby copy"), hint));
     };
-    let age = standby_age(&standby, minipod_clock::now().into());
+    let requested_at = minipod_clock::now().into();
     let spec = MoveSpec { claim: name.to_owned(), node: String::new(), promote: true };
     let status = perform(connection, &spec, options.timeout).await?;
+
+    // The copy of an idle volume is newer than its record says.
+    if let Some(time) = status.data_time {
+        standby.time = time.into();
+    }
+    let age = standby_age(&standby, requested_at);
+
     print_escaped(&format!(
         "claim {name} promoted on node {}; the writes since {} ({age} before the promotion) are missing\n",
         status.to_node,

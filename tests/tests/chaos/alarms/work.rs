@@ -6,7 +6,7 @@ use minipod_proto::Resource;
 use minipod_proto::v1::PersistentVolumeClaim;
 use minipod_tests::faults::StalledDisk;
 use minipod_tests::storage::{Fault, TestDriver, pod_with_claim};
-use minipod_tests::wait;
+use minipod_tests::{standby_disks, wait};
 
 use super::UNTIL_END;
 use super::app::{AGENT, App, FAILING_JOB, FAILS};
@@ -93,6 +93,7 @@ pub async fn break_protection(run: &mut Run) {
     std::fs::rename(&backups, &unmounted).expect("renamed");
     let standby = run.machine(&claim.data().standby.expect("a copy").node);
     let stalled = StalledDisk::at(run.slot().node_data_dir(standby).join("claims/.disks").join(claim.uid()));
+    standby_disks::provoke_round(&claim);
     run.strike(&Strike::Stop(run.schedulers[0].clone()));
     run.create(&Template::new("waiting")).await;
     round.until_told(run, Duration::ZERO).await;

@@ -44,6 +44,16 @@ pub fn with_standby(node: &str, copy: Option<(&str, i64)>, problem: &str) -> Obj
 }
 
 #[test]
+fn the_copy_of_an_idle_volume_does_not_age() {
+    let idle = claim("a", |data| {
+        give_standby(data, Some(("b", 900)));
+        data.standby_idle = true;
+    });
+
+    Scene::new([idle]).lists("").pass(86_400).lists("");
+}
+
+#[test]
 fn a_standby_copy_that_stays_old_or_missing_is_named() {
     for (node, copy, problem, want) in [
         ("a", Some(("b", 1)), "", ""),

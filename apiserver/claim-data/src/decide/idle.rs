@@ -1,0 +1,63 @@
+//! Decisions about standby volumes that do not change, and whose rounds are therefore skipped.
+
+use minipod_api_types::ClusterView;
+use minipod_proto::{
+    Kind, Resource,
+    claim_data::Standby,
+    claims::Directory,
+    features::STANDBY_CHECKS,
+    v1::{MicroTime, PersistentVolumeClaim as Claim},
+};
+
+use super::agenda::{SKEW_MS, is_heard};
+
+/// Whether a node's agent can compare, check and verify copies. Agents before version 0.1.3 cannot.
+pub fn supports_checks(view: &dyn ClusterView, node: &str) -> bool {
+    let stored = view.get(Kind::Node, node);
+    let node = stored.as_ref().and_then(|object| object.as_node());
+
+    node.is_some_and(|node| node.status().declared_features.iter().any(|feature| feature == STANDBY_CHECKS))
+}
+
+/// Whether a claim needs no rounds as long as its data does not change.
+pub fn may_be_idle(view: &dyn ClusterView, claim: &Claim, now_ms: i64) -> bool {
+    let data = claim.data();
+    let Some((source, copy)) = claim.node().zip(data.standby.as_ref()) else { return false };
+
+    let can_check = [source, &copy.node].into_iter().all(|node| is_heard(view, node) && supports_checks(view, node));
+    let has_data = matches!(claim.directory(), Directory::At(_)) && !claim.is_lost();
+    let is_leaving = data.hold.is_some() || claim.meta().deletion_timestamp.is_some();
+    let is_resizing = claim.size_bytes() > claim.capacity_bytes()
+        || claim.status.as_ref().is_some_and(|status| !status.allocated_resources.is_empty());
+    let has_problem = !data.standby_problem.is_empty() || copy.time_ms() > now_ms + SKEW_MS;
+
+    can_check && has_data && !is_leaving && !is_resizing && !has_problem
+}
+
+/// The copy with the latest time at which it is known to have been current. Ignores confirmations from the future.
+pub fn with_latest_time(copy: &Standby, confirmed_ms: &[Option<i64>], now_ms: i64) -> Standby {
+    let plausible = confirmed_ms.iter().flatten().copied().filter(|time_ms| *time_ms <= now_ms + SKEW_MS);
+
+    match plausible.max() {
+        Some(time_ms) if time_ms > copy.time_ms() => Standby { time: MicroTime::from_unix_ms(time_ms), ..copy.clone() },
+        _ => copy.clone(),
+    }
+}
+
+/// Chooses snapshots of one instant for the claims of a pod, from those that the standby's node has (in ascending
+/// order). They differ from the recorded ones after a restore of the datastore, and are never older than those.
+///
+/// The claims may have no number in common, because rounds skip unchanged claims. The last round may be incomplete,
+/// but each claim's oldest snapshot is from a complete one.
+pub fn snapshots_of_one_instant(recorded: &[u64], available: &[Vec<u64>]) -> Vec<u64> {
+    let complete_round = available.iter().filter_map(|numbers| numbers.first()).max();
+
+    let mut chosen = recorded.to_vec();
+    for (snapshot, numbers) in chosen.iter_mut().zip(available) {
+        if let Some(number) = numbers.iter().rfind(|number| Some(*number) <= complete_round) {
+            *snapshot = (*snapshot).max(*number);
+        }
+    }
+
+    chosen
+}

@@ -1,0 +1,161 @@
+//! Tests the comparison and the verification of standby volumes on real btrfs disks.
+
+use std::fs;
+use std::io::{BufRead as _, BufReader, Write as _};
+use std::os::unix::fs::FileExt as _;
+use std::path::{Path, PathBuf};
+use std::process::{Command, Stdio};
+use std::sync::atomic::AtomicBool;
+
+use super::{idle, standby, verify};
+use crate::volumes::disk::{Disk, run};
+
+/// A volume on a disk of its own, which is deleted even if the test fails.
+struct Volume {
+    disk: Disk,
+    dir: PathBuf,
+    snapshot: u64,
+}
+
+impl Volume {
+    fn create(claims: &Path, size_bytes: u64) -> Volume {
+        let volume = Volume { disk: Disk::at(claims, "id"), dir: claims.join("claim"), snapshot: 0 };
+        volume.disk.provide(size_bytes).expect("a disk (needs root)");
+        volume.disk.create_subvolume("live").expect("created");
+        volume.disk.link("live", &volume.dir).expect("linked");
+
+        volume
+    }
+
+    fn take_snapshot(&mut self) -> PathBuf {
+        self.snapshot += 1;
+        let path = self.disk.snapshot(&self.dir, &standby::name_of(self.snapshot), true).expect("a snapshot");
+        fs::write(path.with_extension("done"), "").expect("marked");
+        assert!(self.is_unchanged());
+
+        path
+    }
+
+    fn shell(&self, script: &str) {
+        run(Command::new("sh").args(["-ec", script]).current_dir(&self.dir)).expect(script);
+    }
+
+    fn is_unchanged(&self) -> bool {
+        idle::compare(&self.dir, self.snapshot).expect("compared")
+    }
+
+    fn is_intact(&self) -> bool {
+        verify::is_intact(&self.disk, &AtomicBool::new(false)).expect("verified")
+    }
+
+    /// Overwrites a byte of the first occurrence of `text` in the disk's file.
+    fn damage(&self, text: &str) {
+        let mut grep = Command::new("grep");
+        let found = run(grep.env("LC_ALL", "C").args(["-Fabom1", text]).arg(self.disk.file())).expect("found");
+        let (offset, _) = found.split_once(':').expect("an offset");
+
+        let file = fs::File::options().write(true).open(self.disk.file()).expect("opened");
+        file.write_all_at(b"?", offset.parse().expect("a number")).expect("written");
+    }
+}
+
+impl Drop for Volume {
+    fn drop(&mut self) {
+        self.disk.delete().expect("deleted");
+    }
+}
+
+#[test]
+fn unsynced_changes_of_data_and_metadata_count_but_reads_and_neighbours_do_not() {
+    let claims = tempfile::tempdir().expect("a directory");
+    let mut volume = Volume::create(claims.path(), 1 << 20);
+
+    for change in [
+        "seq 5000 >file",
+        "printf x | dd of=file conv=notrunc",
+        "chmod 600 file",
+        "chown 7 file",
+        "touch -d 2001-01-01 file",
+        "ln file link",
+        "mv link renamed",
+        "rm renamed",
+        "truncate -s 1M file",
+    ] {
+        volume.take_snapshot();
+        volume.shell(change);
+        assert!(!volume.is_unchanged(), "{change}");
+    }
+
+    volume.take_snapshot();
+    volume.shell("cat file >/dev/null; ls -l");
+    let neighbour = volume.disk.create_subvolume("live-2").expect("created");
+    fs::write(neighbour.join("file"), "busy").expect("written");
+    assert!(volume.is_unchanged());
+    assert_eq!(standby::numbers(&volume.disk), [volume.snapshot]);
+
+    // A snapshot that was never recorded is neither compared nor deleted.
+    volume.shell("rm file");
+    let unrecorded = volume.disk.snapshot(&volume.dir, "snap-99", true).expect("a snapshot");
+    assert!(!volume.is_unchanged());
+    assert!(unrecorded.exists());
+}
+
+#[test]
+fn each_write_to_the_same_mapped_page_counts() {
+    const WRITER: &str = "import mmap, sys
+file = open(sys.argv[1], 'r+b')
+memory = mmap.mmap(file.fileno(), 0)
+for line in sys.stdin:
+    memory[0] = ord(line[0])
+    print(flush=True)";
+
+    let claims = tempfile::tempdir().expect("a directory");
+    let mut volume = Volume::create(claims.path(), 1 << 20);
+    volume.shell("seq 5000 >plain; touch in-place; chattr +C in-place; seq 5000 >>in-place");
+
+    for name in ["plain", "in-place"] {
+        let mut command = Command::new("python3");
+        command.args(["-c", WRITER]).arg(volume.dir.join(name)).stdin(Stdio::piped()).stdout(Stdio::piped());
+        let mut writer = command.spawn().expect("started");
+        let mut responses = BufReader::new(writer.stdout.take().expect("a pipe")).lines();
+        volume.take_snapshot();
+
+        for letter in ['a', 'b', 'c'] {
+            writeln!(writer.stdin.as_mut().expect("a pipe"), "{letter}").expect("sent");
+            responses.next().expect("a response").expect("read");
+            assert!(!volume.is_unchanged(), "{name}: {letter}");
+
+            let saved = fs::read_to_string(volume.take_snapshot().join(name)).expect("read");
+            assert!(saved.starts_with(letter), "{name}: {letter}");
+        }
+
+        writer.wait().expect("exited");
+    }
+}
+
+#[test]
+fn damage_is_found_although_the_page_cache_has_good_data() {
+    let claims = tempfile::tempdir().expect("a directory");
+    let node_disk = Volume::create(claims.path(), 64 << 20);
+    // As on ext4, the node's file system has no checksums of its own.
+    node_disk.shell("chattr +C .");
+    let volume = Volume::create(&node_disk.dir, 1 << 20);
+    volume.shell("yes PRECIOUS | head -c 200000 >file; sync -f .");
+    assert!(volume.is_intact());
+
+    node_disk.damage("PRECIOUS");
+    assert!(!volume.is_intact());
+}
+
+#[test]
+fn a_disk_that_is_not_mounted_counts_as_damaged_only_if_it_is() {
+    let claims = tempfile::tempdir().expect("a directory");
+    let volume = Volume::create(claims.path(), 1 << 20);
+    volume.disk.unmount().expect("unmounted");
+    fs::create_dir(&volume.disk.top).expect("created");
+    assert!(verify::is_intact(&volume.disk, &AtomicBool::new(false)).is_err());
+
+    // This is the magic number in the superblock.
+    volume.damage("_BHRfS_M");
+    assert!(!volume.is_intact());
+}
