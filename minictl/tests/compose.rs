@@ -240,6 +240,7 @@ async fn down_spares_other_files_and_keeps_the_schedule_while_data_stays() {
     let revision = fake.revision();
     let spared = compose(&fake, &other, "down -v").await;
     assert!(spared.code == Some(0) && spared.stderr.contains("--remove-orphans"), "{}", spared.stderr);
+    fails_with(&compose(&fake, &other, "down db").await, "do not declare the service db");
     assert_eq!(fake.revision(), revision);
 
     ok(&compose(&fake, &other, "down -v --remove-orphans").await);
@@ -263,7 +264,17 @@ async fn down_works_with_broken_or_missing_files_but_guesses_no_volume() {
 
     let revision = fake.revision();
     file(dir.path(), ".env", "");
-    fails_with(&compose(&fake, &dir, "down -v").await, "PASSWORD");
+    for (old, new, error) in [
+        ("data: {}", "data: {external: '${SHARED:?}'}", "SHARED"),
+        ("['data", "['${MOUNT:?}', 'data", "MOUNT"),
+        ("image: db", "image: db, profiles: ['${PROFILE:?}']", "PROFILE"),
+        ("image: db", "image: db, profile: [full]", "profile"),
+        ("services:", "include: [missing.yaml]\nservices:", "missing.yaml"),
+        ("services:", "services:\n  db.image: {image: a, volumes: ['${MOUNT:?}']}", "MOUNT"),
+        ("volumes: {data: {}}", "x-v: &v {external: '${SHARED:?}'}\nvolumes: {data: *v}", "SHARED"),
+    ] {
+        fails_with(&compose(&fake, &project(&WITH_BACKUP.replace(old, new)), "down -v").await, error);
+    }
     fails_with(&compose(&fake, &project("name: shop${STAGE:?}\nservices: {db: {image: a}}"), "down").await, "STAGE");
     fails_with(&minictl(&fake, &["compose", "-p", "shop", "-f", "typo.yaml", "down"]).await, "typo.yaml");
     assert_eq!(fake.revision(), revision);
@@ -274,9 +285,44 @@ async fn down_works_with_broken_or_missing_files_but_guesses_no_volume() {
     start_db(&fake, &project(&WITH_BACKUP.replace("['data", "['./photos:/photos', 'data"))).await;
     let empty = tempfile::tempdir().expect("a directory");
     let elsewhere = format!("--project-directory={}", empty.path().display());
+    let misspelled = ["compose", &elsewhere, "-p", "shop", "--env-file=typo.env", "down", "-v"];
+    fails_with(&minictl(&fake, &misspelled).await, "typo.env");
     ok(&minictl(&fake, &["compose", &elsewhere, "-p", "shop", "down", "-v"]).await);
     assert!(!has(&fake, Kind::Deployment, "db") && !has(&fake, Kind::PersistentVolumeClaim, "data"));
     assert!(has(&fake, Kind::PersistentVolumeClaim, "dir-photos") && has(&fake, Kind::BackupPlan, "compose"));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn down_deletes_volumes_despite_errors_that_do_not_concern_them() {
+    let fake = fake().await;
+    let dir = project(WITH_BACKUP);
+    let broken =
+        WITH_BACKUP.replace("image: db", "image: 'db:${DB_TAG:?}', env_file: gone.env, ports: ['1:${DB_PORT}']");
+
+    // A pipe can be read only once.
+    for path in [&file(dir.path(), "broken.yaml", &broken), "-", "/dev/stdin"] {
+        start_db(&fake, &dir).await;
+
+        let ran = minictl_with_input(&fake, &["compose", "-f", path, "down", "-v"], broken.as_bytes()).await;
+        assert!(ran.code == Some(0) && ran.stderr.contains("DB_TAG"), "{path}: {}", ran.stderr);
+        assert!(!has(&fake, Kind::Deployment, "db") && !has(&fake, Kind::PersistentVolumeClaim, "data"), "{path}");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn down_removes_the_recorded_services_of_an_unreadable_file() {
+    let fake = fake().await;
+    let dir = project(WITH_BACKUP);
+    start_db(&fake, &dir).await;
+
+    let other = project("name: shop\nservices: {tests: {image: a, scale: 1}}");
+    let (started, ()) = tokio::join!(compose(&fake, &other, "up"), make_ready(&fake, "tests", 1));
+    ok(&started);
+
+    file(dir.path(), "compose.yaml", "services: [");
+    let ran = compose(&fake, &dir, "-p shop down").await;
+    assert!(ran.code == Some(0) && !ran.stderr.contains("minictl delete"), "{}", ran.stderr);
+    assert!(!has(&fake, Kind::Deployment, "db") && has(&fake, Kind::Deployment, "tests"));
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -55,7 +55,8 @@ pub fn load_project(options: &ComposeOptions, inputs: &dyn ComposeInputs) -> Res
 }
 
 /// Reads as much of a project as its problems allow, and returns them with it. The project has at least its name, its
-/// directory and the paths of its files. A named project without any file has no problems.
+/// directory and the paths of its files. A named project without any file has no problems. `inputs` must give the same
+/// bytes when a file is read again, also for a pipe.
 ///
 /// # Errors
 /// As [`project_name`].
@@ -67,14 +68,14 @@ pub fn load_partial_project(
     let project = load(&loading, options);
     let Err(problems) = loading.finish(project.as_ref()) else { return Ok((project.unwrap_or_default(), None)) };
 
-    // A problem may have spoiled the name, so it is read again. That is not possible from standard input.
-    let found = find::find_project(&Loading::new(inputs, &options.working_directory), options);
-    if options.project_name.is_none() && found.files.iter().any(|file| file.as_os_str() == "-") {
-        return Err(problems);
-    }
+    // A problem may have spoiled the name, so it is read again.
     let name = project_name(options, inputs)?;
 
-    let problems = (!found.files.is_empty()).then_some(problems);
+    // An unreadable file of variables may be the one that names the compose files.
+    let search = Loading::new(inputs, &options.working_directory);
+    let found = find::find_project(&search, options);
+    let problems = (!found.files.is_empty() || search.has_errors()).then_some(problems);
+
     let project = project.unwrap_or_default();
     Ok((ComposeProject { name, directory: found.directory, files: found.files, ..project }, problems))
 }

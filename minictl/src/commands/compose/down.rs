@@ -6,14 +6,15 @@ use clap::Args;
 use futures_util::future::try_join_all;
 use minipod_client::{ClientError, Query};
 use minipod_compose::object_name;
-use minipod_compose_file::ComposeOptions;
+use minipod_compose_file::{ComposeOptions, ComposeProblems, ComposeProject};
 use minipod_proto::v1::Object;
 use minipod_proto::{Kind, templates};
 use tokio::time::timeout_at;
 
+use super::changes::is_workload;
 use super::removal::{self, ServiceRemoval};
 use super::scope::{OrphanPolicy, ProjectScope};
-use super::{project, stored};
+use super::{file_errors, project, stored};
 use crate::args::duration_or_unlimited;
 use crate::connection::Connection;
 use crate::console::{ProgressLine, print_note, print_warning};
@@ -41,6 +42,7 @@ pub async fn run(connection: &Connection, project: &ComposeOptions, options: &Co
     let (project, problems) = project::read_partially(project)?;
     if options.volumes
         && let Some(problems) = &problems
+        && !file_errors::are_volumes_certain(&project, problems)
     {
         let hint = "nothing was changed. The files decide which volumes to delete: correct them, or omit --volumes";
         return Err(CliError::failed(problems.to_string(), hint));
@@ -51,14 +53,13 @@ pub async fn run(connection: &Connection, project: &ComposeOptions, options: &Co
     let policy = OrphanPolicy::new(&project, options.remove_orphans);
     let scope = ProjectScope::new(&project, &found, policy, project::may_exist)?;
 
-    if let Some(problems) = problems
-        && project.services.is_empty()
-        && found.iter().any(|object| scope.is_kept_orphan(object))
-    {
-        let hint =
-            "nothing was changed. Correct the files, or add --remove-orphans to remove the services of all files";
-        return Err(CliError::failed(problems.to_string(), hint));
+    if let Some(problems) = &problems {
+        check_services_are_known(&project, &scope, problems)?;
+        for problem in &problems.0 {
+            print_warning!("{problem}");
+        }
     }
+    check_no_orphan_is_named(&scope, &options.services)?;
     if let Some(warning) = scope.orphan_warning() {
         print_warning!("{warning}");
     }
@@ -77,8 +78,39 @@ pub async fn run(connection: &Connection, project: &ComposeOptions, options: &Co
     if options.volumes {
         delete_volumes(connection, &namespace, &scope, timeout).await?;
         delete_needless_schedules(connection, &found, &removal, timeout).await?;
-    } else if options.services.is_empty() {
+    } else if options.services.is_empty() && problems.is_none() {
         report_kept_data(&scope);
+    }
+    Ok(())
+}
+
+/// Fails if the files are unreadable and no stored service is known to come from them, so that all would stay.
+fn check_services_are_known(
+    project: &ComposeProject,
+    scope: &ProjectScope,
+    problems: &ComposeProblems,
+) -> Result<(), CliError> {
+    let has_own = scope.stored.iter().any(|object| is_workload(object) && scope.is_source_of(object));
+    let has_orphan = scope.stored.iter().any(|object| scope.is_kept_orphan(object));
+    if !project.services.is_empty() || has_own || !has_orphan {
+        return Ok(());
+    }
+
+    let hint = "nothing was changed. Correct the files, or add --remove-orphans to remove the services of all files";
+    Err(CliError::failed(problems.to_string(), hint))
+}
+
+/// Fails if a service on the command line would keep running.
+fn check_no_orphan_is_named(scope: &ProjectScope, named: &[String]) -> Result<(), CliError> {
+    let orphans = scope.stored.iter().filter(|object| scope.is_kept_orphan(object));
+
+    for service in orphans.filter_map(|object| stored::service_of(object.meta())) {
+        if named.iter().any(|name| object_name(name) == service) {
+            return Err(CliError::failed(
+                format!("the given files do not declare the service {service}"),
+                "nothing was changed. Name its files with -f, or add --remove-orphans: only the named services go",
+            ));
+        }
     }
     Ok(())
 }

@@ -13,6 +13,7 @@ mod config;
 mod data_warnings;
 mod down;
 mod engine;
+mod file_errors;
 mod follow;
 mod images;
 mod origin;

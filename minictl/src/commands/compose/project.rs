@@ -1,5 +1,7 @@
 //! Reads a project from the files and the variables of this machine.
 
+use std::cell::RefCell;
+use std::collections::BTreeMap;
 use std::fs::File;
 use std::io::{self, Read};
 use std::os::unix::fs::PermissionsExt;
@@ -71,6 +73,28 @@ impl ComposeInputs for ThisMachine {
     }
 }
 
+/// Reads each file only once. A project with errors is loaded twice, and a pipe would be empty the second time.
+#[derive(Default)]
+struct CachedInputs {
+    files: RefCell<BTreeMap<PathBuf, Vec<u8>>>,
+}
+
+impl ComposeInputs for CachedInputs {
+    fn read(&self, path: &Path) -> io::Result<Vec<u8>> {
+        if let Some(bytes) = self.files.borrow().get(path) {
+            return Ok(bytes.clone());
+        }
+
+        let bytes = ComposeInputs::read(&ThisMachine, path)?;
+        self.files.borrow_mut().insert(path.to_owned(), bytes.clone());
+        Ok(bytes)
+    }
+
+    fn variable(&self, name: &str) -> Option<String> {
+        ThisMachine.variable(name)
+    }
+}
+
 impl LocalFiles for ThisMachine {
     fn describe(&self, path: &Path) -> io::Result<LocalEntry> {
         let found = std::fs::metadata(path)?;
@@ -110,7 +134,7 @@ pub fn translate(project: &ComposeProject, images: &PinnedImages) -> Result<Comp
 
 /// Reads a project whose files may have problems, or may be missing.
 pub fn read_partially(options: &ComposeOptions) -> Result<(ComposeProject, Option<ComposeProblems>), CliError> {
-    minipod_compose_file::load_partial_project(options, &ThisMachine).map_err(refusal)
+    minipod_compose_file::load_partial_project(options, &CachedInputs::default()).map_err(refusal)
 }
 
 /// False only if this machine certainly lacks the file.
