@@ -45,7 +45,7 @@ usage: cargo xtask COMMAND
   arm-test [--release DIR]   install the release for arm64 in a virtual machine, and run pods there
   chaos [NAME] [--seed S] [--minutes N]   break whole clusters under load: the faults with NAME in their names, or a random mix
   chaos --all             every fault with all its seeds; goes on where it was stopped
-  upgrade-test [VERSION]  build the earlier releases or one of them, and upgrade their clusters while pods run
+  upgrade-test [VERSION|COMMIT]   build the earlier releases or the named ones, and upgrade their clusters while pods run
   dist [--to DIR] [--version V]   build a release into target/dist: .deb, .tar.gz, install.sh, checksums, SBOM
                          (--arch arm64: for ARM machines; --programs DIR: pack these programs instead, for tests)
   install-test            build the last commit with `cargo install`, and run pods with it on a clean Debian

@@ -38,6 +38,7 @@ pub const BASE: &[Need] = &[
     need("iptables", "iptables", "the packet rules of whoever else is on a node"),
     need("wireguard-go", "wireguard-go", "encrypts the packets between nodes if the kernel cannot"),
     need("wireguard-tools", "wg", "shows the peers of a WireGuard device"),
+    need("xz-utils", "xz", "unpacks the samples of earlier releases"),
     need("tcpdump", "tcpdump", "looks for plain text between nodes"),
     need("e2fsprogs", "mkfs.ext4", "formats the disks of local volumes"),
     need("runc", "runc", "the runtime that containers are compared with"),

@@ -6,6 +6,7 @@ use std::process::Command;
 
 /// An earlier release.
 struct Release {
+    /// Not unique: two releases call themselves 0.1.2.
     version: &'static str,
     commit: &'static str,
     /// The environment variable that names a directory with its programs. If it is unset, xtask builds them.
@@ -14,7 +15,7 @@ struct Release {
     tests: &'static [&'static str],
 }
 
-const RELEASES: [Release; 3] = [
+const RELEASES: [Release; 4] = [
     Release { version: "0.1.0", commit: "892139e", variable: "MINIPOD_FIRST_RELEASE_BIN", tests: &["first_release::"] },
     Release {
         version: "0.1.1",
@@ -28,9 +29,15 @@ const RELEASES: [Release; 3] = [
         variable: "MINIPOD_THIRD_RELEASE_BIN",
         tests: &["third_release::"],
     },
+    Release {
+        version: "0.1.2",
+        commit: "05f262cb",
+        variable: "MINIPOD_FOURTH_RELEASE_BIN",
+        tests: &["fourth_release::"],
+    },
 ];
 
-/// Builds the earlier releases, and runs `tests/tests/upgrade`. `only` chooses one release by its version or commit.
+/// Builds the earlier releases, and runs `tests/tests/upgrade`. `only` selects releases by version or commit.
 ///
 /// # Errors
 /// When `only` names no release, or a build or a test fails.
@@ -41,9 +48,15 @@ pub fn test(only: Option<&str>) -> Result<(), String> {
     run::step("build the binaries");
     let mut test = crate::programs::build_one("upgrade")?.command();
     match only {
-        Some(release) => test.env(release.variable, programs(release)?).args(release.tests),
-        None => test.envs(earlier_programs()?),
-    };
+        Some(releases) => {
+            for release in releases {
+                test.env(release.variable, programs(release)?).args(release.tests);
+            }
+        }
+        None => {
+            test.envs(earlier_programs()?);
+        }
+    }
     images::build_base()?;
     run::step("upgrade");
     run::command(test.arg("--include-ignored"))
@@ -57,10 +70,15 @@ pub fn earlier_programs() -> Result<Vec<(&'static str, PathBuf)>, String> {
     RELEASES.iter().map(|release| Ok((release.variable, programs(release)?))).collect()
 }
 
-fn find(name: &str) -> Result<&'static Release, String> {
-    let found = RELEASES.iter().find(|release| name == release.version || name == release.commit);
-    let versions = RELEASES.map(|release| release.version).join(", ");
-    found.ok_or_else(|| format!("there is no earlier release {name:?}: want one of {versions}"))
+/// All releases with this version or commit.
+fn find(name: &str) -> Result<Vec<&'static Release>, String> {
+    let found: Vec<_> = RELEASES.iter().filter(|release| name == release.version || name == release.commit).collect();
+    if found.is_empty() {
+        let known = RELEASES.map(|release| format!("{} ({})", release.version, release.commit)).join(", ");
+        return Err(format!("there is no earlier release {name:?}: want the version or the commit of one of {known}"));
+    }
+
+    Ok(found)
 }
 
 fn programs(release @ Release { variable, .. }: &Release) -> Result<PathBuf, String> {
@@ -70,10 +88,10 @@ fn programs(release @ Release { variable, .. }: &Release) -> Result<PathBuf, Str
     }
 }
 
-/// Builds a release in `target/releases/VERSION`. Returns the directory of its programs.
+/// Builds a release in `target/releases/COMMIT`. Returns the directory of its programs.
 fn build(Release { version, commit, variable, .. }: &Release) -> Result<PathBuf, String> {
-    run::step(&format!("build version {version}"));
-    let dir = run::target().join("releases").join(version);
+    run::step(&format!("build version {version} ({commit})"));
+    let dir = run::target().join("releases").join(commit);
     std::fs::create_dir_all(&dir).map_err(|e| format!("create {}: {e}", dir.display()))?;
     // `git archive` gives each file the commit's time, so in a second run cargo sees no change and compiles nothing.
     let archive = dir.join("source.tar");
@@ -94,4 +112,28 @@ fn build(Release { version, commit, variable, .. }: &Release) -> Result<PathBuf,
     built
         .find(|dir| dir.join("minictl").is_file())
         .ok_or_else(|| format!("{} has no minictl after the build", dir.display()))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn commits(name: &str) -> Result<Vec<&'static str>, String> {
+        Ok(find(name)?.iter().map(|release| release.commit).collect())
+    }
+
+    #[test]
+    fn a_version_selects_all_its_releases_and_a_commit_selects_one() {
+        assert_eq!(commits("0.1.1"), Ok(vec!["43d67794"]));
+        assert_eq!(commits("0.1.2"), Ok(vec!["bd4dcf0b", "05f262cb"]));
+        assert_eq!(commits("05f262cb"), Ok(vec!["05f262cb"]));
+
+        let error = commits("0.1").expect_err("no such release");
+        assert!(error.contains("0.1.2 (bd4dcf0b), 0.1.2 (05f262cb)"), "{error}");
+    }
+
+    #[test]
+    fn this_release_has_a_version_of_its_own() {
+        commits(env!("CARGO_PKG_VERSION")).expect_err("raise the version in Cargo.toml");
+    }
 }

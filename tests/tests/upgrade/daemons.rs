@@ -25,6 +25,8 @@ pub fn run(command: &mut Command) -> Result<String, String> {
 pub fn minictl(bin: &Path, home: &TempDir, arguments: &[&str]) -> Result<String, String> {
     let mut command = Command::new("timeout");
     command.args(["--foreground", "--verbose", &PATIENCE.as_secs().to_string()]).arg(bin.join("minictl"));
+    // `compose up` must not ask this machine's Docker for images.
+    command.env("MINIPOD_ENGINE", "none");
     run(command.env_remove("MINIPOD_SERVER").env("MINIPOD_CONFIG", home.path().join("config.yaml")).args(arguments))
 }
 

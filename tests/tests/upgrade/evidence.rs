@@ -5,6 +5,11 @@ use std::path::Path;
 
 use crate::support::until;
 
+/// The fields of a pod that show the restart of a container or a sidecar, and their ids.
+pub const POD_FIELDS: &str = "{.status.podIP} {.status.containerStatuses[*].restartCount} \
+    {.status.containerStatuses[*].state} {.status.initContainerStatuses[*].state} \
+    {.status.containerStatuses[*].containerID} {.status.initContainerStatuses[*].containerID}";
+
 /// The lines that a pod has written so far.
 fn lines_of(file: &Path) -> Vec<String> {
     let text = fs::read_to_string(file).unwrap_or_default();

@@ -7,16 +7,20 @@
 //! | `dormant.rs` | from version 0.1.1: a volume, a token Secret, a request and an autoscaler without effect |
 //! | `evidence.rs` | reads the records of pods, and compares objects |
 //! | `first_release.rs` | from version 0.1.0: stored data, pods, logins and the encryption of Secrets |
+//! | `formats/` | opens a stored sample of each format version, without old binaries |
+//! | `fourth_release/` | from version 0.1.2 (05f262cb): compose, guarded rollouts, loaded images, alerts, encryption |
 //! | `old_user.rs` | starts an old cluster, and runs the old minictl |
 //! | `pod_defaults.rs` | from version 0.1.1: the defaults that only new pods get |
 //! | `second_release.rs` | from version 0.1.1: workloads, Services and policies under requests |
-//! | `third_release/` | from version 0.1.2: backups, standby copies, Sidecars, sleeping apps and routes |
+//! | `third_release/` | from version 0.1.2 (bd4dcf0b): backups, standby copies, Sidecars, sleeping apps and routes |
 
 mod daemons;
 mod disagreeing;
 mod dormant;
 mod evidence;
 mod first_release;
+mod formats;
+mod fourth_release;
 mod old_user;
 mod pod_defaults;
 mod second_release;

@@ -74,6 +74,7 @@ const CLUSTER_TESTS: &[(&str, &str)] = &[
     ("tests/testdata/", "logins"),
     ("tests/testdata/0.1.0/", "upgrade"),
     ("tests/testdata/0.1.2/", "upgrade"),
+    ("tests/testdata/formats/", "upgrade"),
     ("tests/tests/support/", "secrets store upgrade"),
 ];
 

@@ -6,9 +6,8 @@ use minipod_tests::cluster::example;
 use minipod_tests::web;
 use tempfile::TempDir;
 
-use super::POD_FIELDS;
 use crate::daemons::NODES;
-use crate::evidence::await_more_lines;
+use crate::evidence::{POD_FIELDS, await_more_lines};
 use crate::old_user::OldUser;
 use crate::support::temporary;
 

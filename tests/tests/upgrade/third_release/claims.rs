@@ -4,7 +4,7 @@ use minipod_proto::claim_data::{ANNOTATION, DataRecord};
 use minipod_tests::databases::now_ms;
 use serde_json::Value;
 
-use super::POD_FIELDS;
+use crate::evidence::POD_FIELDS;
 use crate::old_user::OldUser;
 use crate::support::until;
 

@@ -15,11 +15,6 @@ use crate::old_user::OldUser;
 use apps::Apps;
 use backups::Backups;
 
-/// The fields of a pod that show the restart of a container or a helper, and their ids.
-const POD_FIELDS: &str = "{.status.podIP} {.status.containerStatuses[*].restartCount} \
-    {.status.containerStatuses[*].state} {.status.initContainerStatuses[*].state} \
-    {.status.containerStatuses[*].containerID} {.status.initContainerStatuses[*].containerID}";
-
 #[test]
 #[ignore = "needs the programs of version 0.1.2: cargo xtask upgrade-test"]
 fn a_rolling_upgrade_keeps_apps_copies_and_backups() {

@@ -1,0 +1,32 @@
+#!/bin/bash
+# Starts the current binaries on an unpacked sample, and writes their reports beside those of the old release.
+# tests/tests/upgrade/formats compares them. Arguments: the sample's directory, and the directory with the binaries.
+set -euo pipefail
+source "$(dirname "$0")/machine.sh"
+
+if [ $$ != 1 ]; then
+    run_in_machine "$1" "$@"
+    exit
+fi
+
+# The controllers queue all stored workloads when they start. So these have had their turn when a later one has had
+# its own.
+await_controllers() {
+    minictl create deployment "$1" --image=none --replicas=0
+    minictl rollout status "deployment/$1"
+}
+
+boot "$2"
+
+# The daemons' clock continues at the time of the recording. So no certificate expires, and no schedule comes due.
+export MINIPOD_CLOCK_SHIFTS=/run/clock
+echo $(($(cat time.txt) + 10 - $(date +%s))) >$MINIPOD_CLOCK_SHIFTS
+
+start_apiserver
+await_controllers probe-before-agent
+report_objects >objects-before-agent.json
+
+start_agent
+eventually report_node node-now.txt
+await_controllers probe-after-agent
+report_objects >objects-after-agent.json

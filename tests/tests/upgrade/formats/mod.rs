@@ -1,0 +1,78 @@
+//! Opens a stored sample of each format version with the current API server and node agent.
+//! `tests/testdata/formats/README.md` describes the samples.
+
+mod objects;
+
+use std::fs;
+use std::path::Path;
+use std::process::Command;
+
+use minipod_tests::cluster::bin_dir;
+
+use crate::daemons::run;
+use crate::support::temporary;
+use objects::Objects;
+
+const SAMPLES: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/testdata/formats");
+
+#[test]
+fn version_2_opens_whole() {
+    assert_opens_whole(2);
+}
+
+#[test]
+fn version_4_opens_whole() {
+    assert_opens_whole(4);
+}
+
+fn assert_opens_whole(version: u32) {
+    let directory = temporary();
+    let disk = directory.path();
+    open(version, disk);
+
+    let intended = intended_changes(version);
+    let recorded = Objects::parse(&read(disk, "objects.json"));
+    let before_agent = Objects::parse(&read(disk, "objects-before-agent.json"));
+    assert_only_intended(recorded.changes_to(&before_agent), &intended, "the API server");
+
+    let after_agent = Objects::parse(&read(disk, "objects-after-agent.json"));
+    let changes = recorded.without_runtime_state().changes_to(&after_agent.without_runtime_state());
+    assert_only_intended(changes, &intended, "the agent");
+
+    assert_eq!(read(disk, "node-now.txt"), read(disk, "node.txt"));
+}
+
+/// Unpacks a sample, and runs the current binaries on it. They leave their reports in `disk`.
+fn open(version: u32, disk: &Path) {
+    let mut unpack = Command::new("tar");
+    unpack.args(["--xattrs", "--xattrs-include=*", "-xf", &format!("{SAMPLES}/{version}.tar.xz")]).current_dir(disk);
+    run(&mut unpack).expect("a sample");
+
+    if let Err(error) = run(Command::new("bash").arg(format!("{SAMPLES}/open.sh")).arg(disk).arg(bin_dir())) {
+        panic!("the sample does not open: {error}");
+    }
+}
+
+/// The lines of `changes.txt` that apply to this version, without their first column.
+fn intended_changes(version: u32) -> Vec<String> {
+    let table = read(Path::new(SAMPLES), "changes.txt");
+
+    let mut changes = Vec::new();
+    for line in table.lines().filter(|line| !line.is_empty() && !line.starts_with('#')) {
+        let (last_version, change) = line.split_once(' ').expect("a version and a change");
+        if version <= last_version.parse::<u32>().expect("a version") {
+            changes.push(change.to_owned());
+        }
+    }
+
+    changes
+}
+
+fn assert_only_intended(mut changes: Vec<String>, intended: &[String], daemon: &str) {
+    changes.retain(|change| !intended.iter().any(|prefix| change.starts_with(prefix)));
+    assert!(changes.is_empty(), "changes after the start of {daemon} that changes.txt lacks:\n{}", changes.join("\n"));
+}
+
+fn read(directory: &Path, name: &str) -> String {
+    fs::read_to_string(directory.join(name)).expect(name)
+}

@@ -1,0 +1,51 @@
+//! A webhook and a heartbeat on loopback, and an alert that is firing throughout the upgrade.
+
+use minipod_tests::alarm_receiver::AlarmReceiver;
+use tokio::runtime::Runtime;
+
+use crate::old_user::OldUser;
+
+const FAILING_JOB: &str = "{apiVersion: batch/v1, kind: Job, metadata: {name: report}, spec: {backoffLimit: 0, \
+    template: {spec: {restartPolicy: Never, containers: [{name: main, image: minipod.local/busybox, \
+    imagePullPolicy: Never, command: ['false']}]}}}}";
+const FIRING: bool = false;
+const RESOLVED: bool = true;
+
+pub struct Alerts<'a> {
+    user: &'a OldUser,
+    webhook: AlarmReceiver,
+    heartbeat: AlarmReceiver,
+    runtime: Runtime,
+}
+
+impl Alerts<'_> {
+    pub fn start(user: &OldUser) -> Alerts<'_> {
+        let runtime = Runtime::new().expect("a runtime");
+        let webhook = runtime.block_on(AlarmReceiver::start());
+        let heartbeat = runtime.block_on(AlarmReceiver::start());
+        user.old(&format!("alarms add webhook {} --format=alertmanager --group-wait=1s", webhook.url()));
+        user.old(&format!("alarms add heartbeat {} --format=heartbeat --every=1s", heartbeat.url()));
+
+        user.apply("default", FAILING_JOB);
+        runtime.block_on(webhook.until_news("JobFailed", FIRING));
+
+        Alerts { user, webhook, heartbeat, runtime }
+    }
+
+    pub fn await_heartbeat(&self) {
+        let received = self.heartbeat.requests().len();
+        self.runtime.block_on(self.heartbeat.until("a heartbeat", |requests| requests.len() > received));
+    }
+
+    /// Call this after a rollout has failed. Its alert arrives, the old release's alert resolves only when its cause
+    /// is gone, and the upgrade itself has raised none.
+    pub fn assert_delivery_continues(&self) {
+        self.runtime.block_on(self.webhook.until_news("ReleaseFailed", FIRING));
+
+        self.user.old("delete job report");
+        let news = self.runtime.block_on(self.webhook.until_news("JobFailed", RESOLVED));
+
+        let received: Vec<_> = news.iter().map(|alert| (alert.kind.as_str(), alert.is_end)).collect();
+        assert_eq!(received, [("JobFailed", FIRING), ("ReleaseFailed", FIRING), ("JobFailed", RESOLVED)], "{news:#?}");
+    }
+}

@@ -1,0 +1,57 @@
+//! Upgrades from version 0.1.2, as commit 05f262cb has it.
+
+mod alerts;
+mod clients;
+mod compose;
+mod encryption;
+mod rollouts;
+mod snapshots;
+
+use crate::daemons::{Daemons, NODES, SERVERS};
+use crate::evidence::assert_same;
+use crate::old_user::OldUser;
+use alerts::Alerts;
+use clients::Clients;
+use compose::Project;
+
+#[test]
+#[ignore = "needs the programs of commit 05f262cb: cargo xtask upgrade-test"]
+fn a_rolling_upgrade_keeps_projects_rollouts_alerts_and_encryption() {
+    let user = OldUser::of("MINIPOD_FOURTH_RELEASE_BIN");
+    let mut daemons = user.start_cluster("embedded");
+    user.old("network encrypt");
+
+    let alerts = Alerts::start(&user);
+    let project = Project::start(&user);
+    rollouts::begin(&user);
+    let clients = Clients::start(&user);
+    snapshots::assert_none(&daemons);
+    let before = state(&user, &daemons, &project);
+
+    let scheduler = daemons.scheduler();
+    for name in SERVERS.into_iter().chain([scheduler.as_str()]).chain(NODES) {
+        user.upgrade(&mut daemons, name);
+        alerts.await_heartbeat();
+        clients.assert_served(name);
+        assert_same(&before, &state(&user, &daemons, &project), name);
+    }
+    user.current("check");
+    snapshots::await_first(&user, &daemons);
+
+    project.up_with_current_minictl();
+    user.await_a_round_of_work("compose-up");
+    assert_same(&before, &state(&user, &daemons, &project), "compose up");
+
+    rollouts::complete(&user);
+    clients.assert_served("the rollout");
+    drop(clients);
+
+    rollouts::fail_and_roll_back(&user);
+    alerts.assert_delivery_continues();
+    project.assert_down_keeps_only_the_directory();
+}
+
+/// Everything that the upgrade must leave as it is.
+fn state(user: &OldUser, daemons: &Daemons, project: &Project) -> Vec<String> {
+    [project.state(), rollouts::state(user), encryption::state(user, daemons)].concat()
+}
