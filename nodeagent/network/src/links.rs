@@ -269,6 +269,8 @@ pub(super) struct Link {
     /// The index of the bridge that this link is a port of.
     pub(super) master: Option<u32>,
     pub(super) is_bridge: bool,
+    /// Whether this is a WireGuard, TUN or TAP device.
+    pub(super) is_vpn: bool,
     /// The MTU, in bytes.
     pub(super) mtu: u32,
     /// Whether other machines on the link can be found by their address (ARP), as on Ethernet.
@@ -300,6 +302,8 @@ impl Link {
                 LinkAttribute::Mtu(mtu) => link.mtu = mtu,
                 LinkAttribute::LinkInfo(infos) => {
                     link.is_bridge = infos.iter().any(|info| matches!(info, LinkInfo::Kind(InfoKind::Bridge)));
+                    link.is_vpn =
+                        infos.iter().any(|info| matches!(info, LinkInfo::Kind(InfoKind::Wireguard | InfoKind::Tun)));
                     link.tunnel_port = infos.iter().find_map(port);
                 }
                 _ => {}

@@ -206,6 +206,10 @@ impl OtherNodes {
     }
 
     pub(crate) fn reachability(&self, config: &NetConfig) -> Reachability {
+        if let Some(diversion) = self.encryption.diversion() {
+            return Reachability::Broken(diversion.to_owned());
+        }
+
         let is_encrypted = self.view.stage >= Stage::Sending;
         match self.encryption.problem() {
             Some(problem) if is_encrypted => Reachability::Broken(format!("this node cannot encrypt: {problem}")),
@@ -234,6 +238,7 @@ impl OtherNodes {
             wanted,
             stage: if problem.is_some() || lacks_nodes { Stage::Off } else { wanted },
             problem,
+            awaits_sources: self.view.awaits_sources,
             implementation: self.encryption.implementation(),
             key: self.encryption.key(),
             paths: verdict::notable(paths),

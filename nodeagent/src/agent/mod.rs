@@ -475,7 +475,6 @@ fn node_settings(config: &Config, mut features: Vec<String>) -> NodeSettings {
             .chain([POD_LEVEL_RESIZE, INIT_CONTAINER_RESIZE, ENCRYPTION, CLUSTER_IMAGES, FILL_VOLUMES, STANDBY_CHECKS])
             .map(str::to_owned),
     );
-    features.push(minipod_proto::features::NETWORK_BOUNDARY.to_owned());
     features.extend((config.kept_logs_time_ms > 0).then(|| KEPT_LOGS.to_owned()));
     NodeSettings {
         labels: config.labels.clone(),

@@ -6,10 +6,13 @@ use std::net::{IpAddr, Ipv4Addr, SocketAddr, ToSocketAddrs};
 use minipod_component_base::ip;
 use minipod_proto::encryption::MAX_ADDRESSES;
 
-use crate::net::source_without_vpn;
+use crate::net::{Cidr, source_without_vpn};
 
 /// An address that is reserved for documentation (RFC 5737), so only a default route leads to it.
 const BEYOND_DEFAULT_ROUTE: Ipv4Addr = Ipv4Addr::new(192, 0, 2, 1);
+/// The ranges that VPNs use besides the private ones: those for carrier-grade NAT and for benchmarks.
+const FURTHER_VPN_RANGES: [Cidr; 2] =
+    [Cidr { base: Ipv4Addr::new(100, 64, 0, 0), prefix: 10 }, Cidr { base: Ipv4Addr::new(198, 18, 0, 0), prefix: 15 }];
 
 /// The node's address, for a node that calls the API server at the URL `server`.
 ///
@@ -28,13 +31,19 @@ pub(super) fn addresses_towards(server: &str, ignores_vpn: bool) -> io::Result<(
     let sources: Vec<IpAddr> = targets.iter().copied().filter_map(ip::address_towards).collect();
     let mut node_ip = choose(&sources, &ip::default_addresses()).ok_or(io::ErrorKind::NetworkUnreachable)?;
 
-    if ignores_vpn {
+    if ignores_vpn && is_private(node_ip) {
         let mut candidates = targets.into_iter().chain([BEYOND_DEFAULT_ROUTE.into()]);
         if let Some(IpAddr::V4(target)) = candidates.find(|target| ip::address_towards(*target) == Some(node_ip)) {
             node_ip = source_without_vpn(target).map_or(node_ip, IpAddr::V4);
         }
     }
     Ok((node_ip, sources))
+}
+
+/// A tunnel with a public address exists to make the machine reachable there, so the node keeps such an address.
+fn is_private(address: IpAddr) -> bool {
+    let IpAddr::V4(ip) = address else { return false };
+    ip.is_private() || FURTHER_VPN_RANGES.iter().any(|range| range.contains(ip))
 }
 
 /// Chooses among the source addresses of the routes to the server, and then those of the default routes. IPv4 comes
@@ -121,6 +130,16 @@ mod tests {
             ] {
                 let (node_ip, _) = addresses_towards(server, ignores_vpn).expect("an address");
                 assert_eq!(node_ip.to_string(), want, "{server} {ignores_vpn}");
+            }
+
+            for (of_vpn, want) in [("100.100.0.2", "192.168.1.5"), ("203.0.113.2", "203.0.113.2")] {
+                let change = format!(
+                    "ip address add {of_vpn} dev vpn; ip route replace default dev vpn src {of_vpn} table 51820"
+                );
+                assert!(std::process::Command::new("sh").args(["-ec", &change]).status().expect("a shell").success());
+
+                let (node_ip, _) = addresses_towards("198.18.0.1:6443", true).expect("an address");
+                assert_eq!(node_ip.to_string(), want);
             }
         });
         node.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic));

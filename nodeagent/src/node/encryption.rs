@@ -83,7 +83,9 @@ impl DampedReport {
     /// Takes the network's report.
     pub(super) fn note(&mut self, report: EncryptionReport) -> ReportUrgency {
         self.latest = report;
-        let summary = |report: &EncryptionReport| (report.wanted, report.stage, report.implementation, report.key);
+        let summary = |report: &EncryptionReport| {
+            (report.wanted, report.stage, report.implementation, report.key, report.awaits_sources)
+        };
         if summary(&self.latest) != summary(&self.shown) || self.latest.problem != self.shown.problem {
             ReportUrgency::Now
         } else if self.latest.paths == self.shown.paths {
@@ -130,6 +132,8 @@ mod tests {
         assert_eq!(reports.note(report(Stage::On, 1)), ReportUrgency::Later);
         assert_eq!(reports.note(report(Stage::On, 0)), ReportUrgency::Never);
         assert!(!reports.show_latest());
+        let upgraded = EncryptionReport { awaits_sources: true, ..report(Stage::On, 0) };
+        assert_eq!(reports.note(upgraded), ReportUrgency::Now);
         let failed = EncryptionReport { problem: Some("no device".into()), ..report(Stage::On, 0) };
         assert_eq!(reports.note(failed), ReportUrgency::Now);
     }

@@ -9,6 +9,7 @@ use std::sync::{Arc, Mutex};
 use minipod_client::Servers;
 use minipod_component_base::ip::default_addresses;
 use minipod_proto::conditions::of_other_cluster;
+use minipod_proto::features::NETWORK_BOUNDARY;
 use minipod_proto::v1::{
     DaemonEndpoint, EventReport, Node, NodeDaemonEndpoints, NodeGateway, NodeMovingAddresses, NodeStatus, NodeWarnings,
     RefusedPort, Taint,
@@ -289,9 +290,15 @@ impl LocalNode {
         status.gateway = gateway.map(Box::new);
         status.moving_addresses = moving_addresses.map(Box::new);
         status.warnings = warnings.map(Box::new);
+
+        let encryption = network.encryption();
+        if !encryption.awaits_sources {
+            status.declared_features.push(NETWORK_BOUNDARY.to_owned());
+        }
+
         let mut peer = lock(&self.peer);
         peer.load_key(&self.settings.data_dir);
-        status.network = Some(Box::new(peer.status(&network.encryption())));
+        status.network = Some(Box::new(peer.status(&encryption)));
         *last = Some((boot_ms(), status.clone()));
         status
     }

@@ -1,6 +1,8 @@
-//! The lines of `minictl network status` that say who may connect to cluster IPs.
+//! The lines of `minictl network status` that say who may connect to cluster IPs, and which packets nodes drop.
 
 use minipod_proto::cluster_ip_sources::{AllowedSources, NAMESPACE};
+use minipod_proto::encryption::{NETWORK_UNAVAILABLE, is_absent};
+use minipod_proto::v1::node_path::State;
 use minipod_proto::v1::{EncryptionStage, Node};
 use minipod_proto::{Resource, features};
 
@@ -18,12 +20,16 @@ pub fn lines(stage: EncryptionStage, allowed: &AllowedSources, nodes: &[Node]) -
 
     let mut lines = Vec::new();
     if stage == EncryptionStage::On {
+        lines.extend(nodes.iter().filter_map(routing_fault));
         lines.push(format!("cluster IPs: open to {clients}"));
 
         let old: Vec<&str> = nodes.iter().filter(|node| !has_boundary(node)).map(Resource::name).collect();
         if !old.is_empty() {
             let old = listed(&old);
-            lines.push(format!("warning: any neighbour of {old} can still reach cluster IPs: upgrade minipod there"));
+            lines.push(format!(
+                "warning: any neighbour of {old} can still reach cluster IPs: upgrade minipod there and on all API \
+                 servers"
+            ));
         }
     } else if !ranges.is_empty() {
         lines.push(format!("cluster IPs: limited to {clients} only while encryption is On"));
@@ -36,6 +42,17 @@ pub fn lines(stage: EncryptionStage, allowed: &AllowedSources, nodes: &[Node]) -
     lines.iter().map(|line| text::line(line).to_string() + "\n").collect()
 }
 
+/// The line for a node that encrypts and has no broken path, and yet cannot deliver some packets of pods.
+fn routing_fault(node: &Node) -> Option<String> {
+    let has_broken_path = node.network()?.paths.iter().any(|path| path.state() == State::Broken);
+    if has_broken_path || node.network_problem().is_some() || is_absent(node) {
+        return None;
+    }
+
+    let condition = node.condition(NETWORK_UNAVAILABLE).filter(|condition| condition.status == "True")?;
+    Some(format!("broken: node {}: {}", node.name(), condition.message))
+}
+
 fn has_boundary(node: &Node) -> bool {
     node.status().declared_features.iter().any(|name| name == features::NETWORK_BOUNDARY)
 }
@@ -44,6 +61,14 @@ fn has_boundary(node: &Node) -> bool {
 mod tests {
     use super::*;
     use crate::view::network::fixture::nodes;
+
+    #[test]
+    fn the_status_names_a_routing_fault_that_no_other_line_explains() {
+        let cluster = nodes("a On cut-off; b On; c On cut-off !b; d On cut-off absent; e Off cut-off no-wireguard");
+
+        let shown = lines(EncryptionStage::On, &AllowedSources::default(), &cluster);
+        assert!(shown.starts_with("broken: node a:") && shown.matches("broken").count() == 1, "{shown}");
+    }
 
     #[test]
     fn the_status_names_the_allowed_sources_and_what_is_not_enforced() {

@@ -119,14 +119,21 @@ impl PlanInputs<'_> {
         networks
     }
 
-    /// `None` while the node sends unencrypted packets, or does not know the allowed sources after an upgrade.
+    /// `None` while the node sends unencrypted packets.
     fn boundary(&self) -> Option<Boundary> {
         let Self { config, view, .. } = *self;
-        if view.stage < Stage::Sending || view.awaits_sources {
+        if view.stage < Stage::Sending {
             return None;
         }
 
-        let ranges: Vec<Cidr> = self.cluster_cidr.into_iter().chain(view.service_cidr).collect();
+        let mut ranges: Vec<Cidr> = self.cluster_cidr.into_iter().chain(view.service_cidr).collect();
+        let mut allowed_sources = view.cluster_ip_sources.clone();
+        if view.awaits_sources {
+            // Any network may turn out to be allowed, so the node protects only the addresses that no setting opens.
+            ranges.clear();
+            allowed_sources = vec![Cidr { base: Ipv4Addr::UNSPECIFIED, prefix: 0 }];
+        }
+
         let others = view.nodes().iter().filter(|node| !self.is_here(node.pod_cidr, node.address));
         let mut in_use = vec![config.pod_cidr, Cidr::around(NAMESERVER, 32)];
         in_use.extend(others.map(|node| node.pod_cidr));
@@ -135,7 +142,7 @@ impl PlanInputs<'_> {
             protected: protected_ranges(&ranges, &self.machine_networks(), &in_use),
             bridges: self.bridges.keys().chain([&config.bridge]).cloned().collect(),
             service_cidr: view.service_cidr,
-            allowed_sources: view.cluster_ip_sources.clone(),
+            allowed_sources,
         })
     }
 }

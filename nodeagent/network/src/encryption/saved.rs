@@ -31,8 +31,8 @@ pub(crate) struct ClusterView {
     /// The machines outside the cluster that may use cluster IPs.
     #[serde(default)]
     pub(crate) cluster_ip_sources: Vec<Cidr>,
-    /// True from an upgrade until an API server has sent `cluster_ip_sources`. The boundary waits for them, so that the
-    /// allowed machines lose no packet.
+    /// True from an upgrade until an API server has sent `cluster_ip_sources`. Cluster IPs stay open until then, so
+    /// that the allowed machines lose no packet.
     #[serde(default = "true_in_older_files")]
     pub(crate) awaits_sources: bool,
     /// `None` until an API server has named the other nodes. The existing plain routes stay until then.

@@ -57,6 +57,8 @@ pub(crate) struct Encryption {
     mtus: BTreeMap<String, u32>,
     /// The first failure of the last update.
     problem: Option<String>,
+    /// The packets that another program's routing rule takes, with the remedy.
+    diversion: Option<String>,
 }
 
 impl Encryption {
@@ -68,13 +70,14 @@ impl Encryption {
         let saved = file.content().cloned().or(rules.iter().any(|rule| rule.is_inverted).then(ClusterView::lost));
         let is_in_kernel = saved.is_some() || !rules.is_empty();
         let (departed, mtus) = Default::default();
-        (Self { file, key: None, device: None, is_in_kernel, departed, mtus, problem: None }, saved)
+        (Self { file, key: None, device: None, is_in_kernel, departed, mtus, problem: None, diversion: None }, saved)
     }
 
     /// The first step of an update: saves the view, and makes or freezes the device. Returns whether the node needs the
     /// routes and rules of encryption.
     pub(crate) fn prepare_device(&mut self, netlink: &mut Netlink, config: &NetConfig, view: &mut ClusterView) -> bool {
         self.problem = None;
+        self.diversion = None;
         view.has_sent |= view.stage >= Stage::Sending;
         if view.stage == Stage::Off && !(view.has_sent && self.keep_frozen(netlink, config)) {
             (self.device, view.has_sent, view.peers) = (None, false, Vec::new());
@@ -233,11 +236,18 @@ impl Encryption {
         }
 
         if let Some(range) = diverted_range(netlink, config, plan) {
-            self.note(format!(
+            let diversion = format!(
                 "a routing rule of another program takes the packets for {range}: give it a priority above {} (see \
                  `ip rule`)",
                 ip_rules::PRIORITIES
-            ));
+            );
+
+            // In the stage On, the firewall drops these packets. All others arrive, so the node must stay ready.
+            if view.stage == Stage::On {
+                self.diversion = Some(diversion);
+            } else {
+                self.note(diversion);
+            }
         }
         Ok(())
     }
@@ -283,6 +293,11 @@ impl Encryption {
         self.problem.as_deref()
     }
 
+    /// Why the node drops some packets of pods, although it encrypts.
+    pub(crate) fn diversion(&self) -> Option<&str> {
+        self.diversion.as_deref()
+    }
+
     /// Empty without a device.
     pub(crate) fn implementation(&self) -> &'static str {
         self.device.as_ref().map_or("", |open| open.device.implementation().as_str())
@@ -320,8 +335,9 @@ fn diverted_range(netlink: &mut Netlink, config: &NetConfig, plan: &EncryptionPl
     }
 
     let tables = Tables::of(&config.bridge);
-    let to_nodes = plan.routes.iter().filter(|(key, _)| key.table == tables.nodes);
-    for (key, route) in plan.pod_routes.as_ref()?.iter().chain(to_nodes) {
+    let own_routes =
+        plan.routes.iter().filter(|(key, _)| key.table == tables.nodes || key.destination == config.pod_cidr);
+    for (key, route) in plan.pod_routes.as_ref()?.iter().chain(own_routes) {
         let NextHop::Device { link, .. } = route.next_hop else { continue };
 
         let answer = netlink.get(links::look_up_route_from(config.pod_cidr.gateway(), key.destination.base));

@@ -54,6 +54,9 @@ pub struct EncryptionReport {
     /// Why the node has not reached `wanted`, with the remedy. From [`Stage::Sending`] on, such a node drops the
     /// packets for other nodes.
     pub problem: Option<String>,
+    /// Whether cluster IPs are still open to all neighbours, because no API server has sent the allowed source ranges
+    /// since the agent's upgrade.
+    pub awaits_sources: bool,
     /// "kernel" or "wireguard-go". Empty without a WireGuard device.
     pub implementation: &'static str,
     /// The key that the node encrypts with. `None` until it has needed one.

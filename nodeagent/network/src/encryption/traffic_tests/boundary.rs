@@ -62,6 +62,16 @@ fn assert_closed(neighbour: &Netns, source: Ipv4Addr, target: SocketAddrV4, back
     assert_dropped(backend, intrude, || send_to(neighbour, source, node_port, b"control"));
 }
 
+/// Asserts that the node names the diverted range, and has no problem that would make it NotReady.
+#[track_caller]
+fn assert_diverted(node: &Node, taken: Cidr) {
+    let Reachability::Broken(why) = node.network.reachability() else { panic!("the node does not report {taken}") };
+    assert!(why.contains(&format!("a routing rule of another program takes the packets for {taken}")), "{why}");
+
+    let report = node.network.encryption();
+    assert_eq!((report.stage, report.problem), (Stage::On, None));
+}
+
 fn assert_works_encrypted(a: &Node, b: &Node, client: &Netns, capture: &Capture, when: &str) {
     for (what, connection, _) in connections(a, b, client) {
         connection.carry(MARKER, &format!("{what}, {when}"));
@@ -106,11 +116,19 @@ fn pods_work_and_stay_encrypted_beside_a_vpn() {
 
     ip(&a.machine.netns, "rule add priority 1 lookup 52");
     react(&a);
-    let problem = a.network.encryption().problem.unwrap_or_default();
-    assert!(problem.contains("a routing rule of another program"), "{problem}");
+    assert_diverted(&a, b.config.pod_cidr);
     send_everywhere(&a, &b);
     capture.assert_clean(&a, "behind a rule that cannot be overtaken");
     ip(&a.machine.netns, "rule del priority 1 lookup 52");
+
+    for taken in [Cidr::around(b.address(), 32), a.config.pod_cidr] {
+        ip(&a.machine.netns, &format!("rule add priority 1 to {taken} lookup 52"));
+        react(&a);
+        assert_diverted(&a, taken);
+        ip(&a.machine.netns, "rule del priority 1 lookup 52");
+    }
+    react(&a);
+    assert!(!format!("{:?}", a.network.reachability()).contains("a routing rule"));
 
     a.network.close();
     a.machine.run(|| remove_from_machine(BRIDGE)).expect("an empty kernel");
@@ -126,10 +144,17 @@ fn only_a_full_tunnel_hides_the_address_of_the_machine() {
     let mut internet = Internet::new();
     let a = Node::new(&mut internet, 1, Uplink::Public);
     add_vpn(&internet, &a);
+    ip(&a.machine.netns, "tuntap add tun0 mode tun\nlink set tun0 up\naddr add 10.8.0.2/24 dev tun0");
 
     for (change, is_hidden) in [
         ("route add 128.0.0.0/1 via 198.19.0.1", true),
         ("route del 128.0.0.0/1", false),
+        ("route del default\nroute add default via 198.18.1.1 metric 100", false),
+        ("route add default via 198.19.0.1 metric 50", false),
+        ("route replace default dev tun0 metric 50", true),
+        ("route del default metric 100", false),
+        ("route add 203.0.113.9 via 198.18.1.1", true),
+        ("route replace default via 198.18.1.1 metric 50", false),
         (FULL_TUNNEL_UP, true),
         ("route add 198.18.2.10 via 198.19.0.1 table 52", false),
     ] {
@@ -243,8 +268,21 @@ fn an_upgraded_node_closes_cluster_ips_when_it_knows_the_allowed_sources() {
     a.reopen();
     a.serve(&[a.pod_ip]);
     let open = Connection::open_from(&neighbour, ANY, CLUSTER_IP, &a.pod);
+    assert!(a.network.encryption().awaits_sources);
+
+    // The packets of pods are protected at once.
+    let b = Node::new(&mut internet, 2, Uplink::Public);
+    add_vpn(&internet, &a);
+    tell_all(Stage::On, &[&a, &b]);
+    let capture = Capture::start(&internet);
+    ip(&a.machine.netns, "rule add priority 100 lookup 52");
+    send(&a.pod, ANY, b.pod_ip, MARKER);
+    react(&a);
+    Connection::open(&a.pod, b.pod_ip, &b.pod).carry(MARKER, "beside a VPN");
+    capture.assert_clean(&a, "before an API server has sent the sources");
 
     allow(&a, &["172.16.0.2/32"]);
+    assert!(!a.network.encryption().awaits_sources);
     open.carry(MARKER, "when an API server has answered");
 
     a.reopen();
