@@ -35,6 +35,10 @@ impl Group {
             && claims::of_pod(pod).iter().any(|name| self.claims.contains(*name))
     }
 
+    fn contains(&self, claim: &PersistentVolumeClaim) -> bool {
+        claim.namespace() == self.namespace && self.claims.contains(claim.name())
+    }
+
     fn names(&self) -> String {
         let keys: Vec<String> = self.claims.iter().map(|name| format!("\"{}/{name}\"", self.namespace)).collect();
         format!("claim{} {}", if keys.len() == 1 { "" } else { "s" }, keys.join(", "))
@@ -69,12 +73,67 @@ fn groups(pods: &[&Pod], all: &[PersistentVolumeClaim]) -> Vec<Group> {
 
 /// The API server refuses such a move too, but one of release 0.1.2 does not, and a dry run does not ask it.
 fn host_path_obstacle(group: &Group, pods: &[&Pod], all: &[PersistentVolumeClaim]) -> Option<String> {
-    let members =
-        all.iter().filter(|claim| claim.namespace() == group.namespace && group.claims.contains(claim.name()));
+    let members = all.iter().filter(|claim| group.contains(claim));
     let users: Vec<Pod> = pods.iter().copied().filter(|pod| group.is_used_by(pod)).cloned().collect();
     let anchor = HostPathAnchor::among(members, &users)?;
 
     anchor.copied_to().is_none().then(|| anchor.explanation())
+}
+
+/// The claims on a node that belong to services with its host paths. Deleting the node would make them `Lost`.
+pub struct AnchoredClaims {
+    groups: Vec<Group>,
+}
+
+impl AnchoredClaims {
+    /// Finds them before a drain, which ends their pods. Fails if the drain would not try to move them.
+    pub async fn check_movable(connection: &Connection, node: &str) -> Result<AnchoredClaims, CliError> {
+        let all = claims_on(connection, node).await?;
+        let mut anchored = Vec::new();
+
+        for claim in &all {
+            if HostPathAnchor::among([claim], &[]).is_none() {
+                continue;
+            }
+
+            let pods = connection.client.list::<Pod>(&Query::namespace(claim.namespace())).await?.items;
+            if HostPathAnchor::among([claim], &pods).is_some() {
+                let found = groups(&Vec::from_iter(&pods), &all);
+                anchored.extend(found.into_iter().filter(|group| group.contains(claim)));
+            }
+        }
+
+        for group in &anchored {
+            if let Some(why) = &group.host_path_obstacle {
+                return Err(removal_refusal(group, why, "nothing was changed"));
+            }
+        }
+        Ok(AnchoredClaims { groups: anchored })
+    }
+
+    /// Fails if the drain has left some of them behind.
+    pub async fn check_moved(&self, connection: &Connection) -> Result<(), CliError> {
+        for group in &self.groups {
+            if claims_on(connection, &group.node).await?.iter().any(|claim| group.contains(claim)) {
+                let why = "the data could not follow the copied host paths";
+                return Err(removal_refusal(group, why, "the node stays cordoned"));
+            }
+        }
+        Ok(())
+    }
+}
+
+async fn claims_on(connection: &Connection, node: &str) -> Result<Vec<PersistentVolumeClaim>, ClientError> {
+    let mut all = connection.client.list::<PersistentVolumeClaim>(&Query::all()).await?.items;
+    all.retain(|claim| claim.node() == Some(node));
+    Ok(all)
+}
+
+fn removal_refusal(group: &Group, why: &str, state: &str) -> CliError {
+    CliError::failed(
+        format!("removing node {} would lose {}: {why}", group.node, group.names()),
+        format!("{state}. To give that data up, first remove the services with `minictl compose down`"),
+    )
 }
 
 struct Running {
@@ -140,8 +199,7 @@ impl<'a> Moves<'a> {
         for claim in all.iter().filter(|claim| claim.meta().controller().is_none_or(|owner| owner.kind != "Pod")) {
             let key = claim.key();
             let node = claim.node().unwrap_or_default();
-            let has_pod = groups.iter().any(|it| it.namespace == claim.namespace() && it.claims.contains(claim.name()));
-            if has_pod {
+            if groups.iter().any(|group| group.contains(claim)) {
                 continue;
             }
 

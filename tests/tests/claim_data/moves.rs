@@ -1,5 +1,6 @@
 //! Claims follow their pods to another node.
 
+use std::path::Path;
 use std::time::Duration;
 
 use minipod_client::Query;
@@ -23,7 +24,7 @@ spec: {minAvailable: 1, selector: {matchLabels: {app: web}}}";
 
 #[tokio::test(flavor = "multi_thread")]
 async fn claims_follow_their_pods() {
-    let cluster = two_nodes(&[]).await;
+    let mut cluster = two_nodes(&[]).await;
     let admin = User::admin(&cluster);
     admin.ok("cordon node-b");
     let web = Keeper::deployment(&cluster, &admin, "web").await;
@@ -49,8 +50,11 @@ async fn claims_follow_their_pods() {
     an_eviction_from_a_cordoned_node_moves_the_claim(&cluster, &web).await;
     a_cancelled_move_stops_no_pod(&cluster, &web).await;
     a_drain_can_leave_the_claims(&cluster, &web).await;
-    host_paths_keep_a_compose_service_on_its_node(&cluster).await;
+
+    let host_path = tempfile::tempdir().expect("a directory");
+    host_paths_keep_a_compose_service_on_its_node(&cluster, host_path.path()).await;
     admin.ok("check");
+    host_paths_hold_a_removal_and_a_failover_but_no_recovery(&mut cluster).await;
     cluster.local.stop().expect("taken down");
 }
 
@@ -197,15 +201,14 @@ async fn a_cancelled_move_stops_no_pod(cluster: &Cluster, web: &Keeper) {
 }
 
 /// Starts with `node-b` cordoned. The objects of `compose config` have no record of their origin, like those of 0.1.2.
-async fn host_paths_keep_a_compose_service_on_its_node(cluster: &Cluster) {
+async fn host_paths_keep_a_compose_service_on_its_node(cluster: &Cluster, host_path: &Path) {
     let admin = User::admin(cluster);
-    let directory = tempfile::tempdir().expect("a directory");
     let keys = "image: minipod.local/busybox, command: sleep 600, init: true, stop_grace_period: 1s";
-    let mounts = format!("volumes: ['{}:/files', 'rows:/rows']", directory.path().display());
+    let mounts = format!("volumes: ['{}:/files', 'rows:/rows']", host_path.display());
     let file = format!(
         "services: {{db: {{{keys}, {mounts}}}}}\nvolumes: {{rows: {{x-minipod: {{class: standby, size: 16Mi}}}}}}"
     );
-    admin.apply(&standby_class("Manual").replace("failover:", "moveOnDrain: 'true', failover:"));
+    admin.apply(&standby_class("Automatic").replace("failover:", "moveOnDrain: 'true', failover:"));
     admin.apply(&admin.ok(&format!("compose -p default -f - config <<'END'\n{file}\nEND")));
 
     let selector = "compose.minipod.dev/service=db";
@@ -228,7 +231,39 @@ async fn host_paths_keep_a_compose_service_on_its_node(cluster: &Cluster) {
     admin.ok("annotate pvc/node-paths compose.minipod.dev/paths-copied-to=node-b");
     assert_has(&admin.ok("volume move rows"), &["to node-b, together with node-paths"]);
     admin.refused("volume move rows", "mounts host paths of node node-b");
-    admin.ok("delete deployment db");
+    admin.ok("rollout status deployment/db");
+}
+
+/// Starts with the compose service on `node-b`, and ends without that node.
+async fn host_paths_hold_a_removal_and_a_failover_but_no_recovery(cluster: &mut Cluster) {
+    let admin = User::admin(cluster);
+    let reason = "mounts host paths of node node-b";
+    admin.ok("delete deployment/web pvc/web pvc/bare");
+    admin.ok("exec deployment/db -- sh -c 'echo saved >/rows/note'");
+    let _destination = Destination::create(&admin, "node-a");
+    admin.ok("backup create");
+
+    let restore = "backup restore latest --claim rows --overwrite --node node-a";
+    admin.refused(restore, reason);
+
+    admin.refused("node remove node-b", reason);
+    assert!(!admin.ok("get node node-b").contains("SchedulingDisabled"));
+    admin.ok("annotate pvc/node-paths --overwrite compose.minipod.dev/paths-copied-to=misspelled");
+    admin.refused("node remove node-b", "could not follow the copied host paths");
+
+    until_standby_has(cluster, "rows", now_ms()).await;
+    cluster.local.daemon("node-b").expect("it runs").kill();
+    admin.ok("delete node node-b");
+    admin.until_says("events --for pvc/rows", &["FailoverHeld", reason]).await;
+
+    // The anchor has no standby copy, so the pod could not start after a promotion.
+    admin.ok("annotate pvc/node-paths --overwrite compose.minipod.dev/paths-copied-to=node-a");
+    admin.refused("volume promote rows", "minictl delete pvc/node-paths -n default");
+    assert_eq!(node_of(cluster, "rows").await, "node-b");
+
+    admin.ok("annotate pvc/node-paths compose.minipod.dev/paths-copied-to-");
+    admin.ok(restore);
+    admin.until_says("exec deployment/db -- cat /rows/note", &["saved"]).await;
 }
 
 /// The claim's class has `moveOnDrain`, and the other node fits.

@@ -81,9 +81,21 @@ impl Group {
         HostPathAnchor::among(&self.claims, &self.pods)
     }
 
-    /// Why the group must not go to this node: its pods would lose their host paths.
+    /// Why host paths keep the group from being promoted on this node. A promotion leaves claims without a standby copy
+    /// behind, and the pods would then wait for their anchor forever.
     pub fn host_path_obstacle(&self, node: &str) -> Option<String> {
-        self.anchor().filter(|anchor| !anchor.allows(node)).map(|anchor| anchor.explanation())
+        let anchor = self.anchor()?;
+        if self.claims.iter().all(has_standby) {
+            return (!anchor.allows(node)).then(|| anchor.explanation());
+        }
+
+        let namespace = self.claims.first()?.namespace();
+        Some(format!(
+            "the compose project {namespace} mounts host paths of node {}, which have no standby copy. If that node is \
+             lost, remove it, and put those files on node {node}. Then run `minictl compose down` and `minictl delete \
+             pvc/node-paths -n {namespace}`, promote the volume, and run `minictl compose up`",
+            anchor.node
+        ))
     }
 
     /// The names of the claims, in order.

@@ -10,6 +10,7 @@ use minipod_proto::{Kind, Resource};
 use super::member::{Machine, find_member};
 use crate::commands::cordon::NodesArgs;
 use crate::commands::drain::{self, DrainArgs};
+use crate::commands::drain_claims::AnchoredClaims;
 use crate::connection::Connection;
 use crate::console::{print, print_note, print_stderr, print_warning};
 use crate::error::CliError;
@@ -80,6 +81,7 @@ async fn remove_node(connection: &Connection, node: &Node, options: &RemoveArgs)
         );
     }
     if node.is_ready() {
+        let anchored = AnchoredClaims::check_movable(connection, name).await?;
         let drain_options = DrainArgs {
             nodes: NodesArgs { nodes: vec![name.to_owned()], selector: None },
             delete_emptydir_data: options.delete_emptydir_data,
@@ -88,7 +90,10 @@ async fn remove_node(connection: &Connection, node: &Node, options: &RemoveArgs)
         };
         // A machine that has just died is still ready for some seconds, and never ends its pods.
         tokio::select! {
-            drained = drain::run(connection, &drain_options) => drained?,
+            drained = drain::run(connection, &drain_options) => {
+                drained?;
+                anchored.check_moved(connection).await?;
+            }
             () = until_not_ready(client, name) => {}
         }
     } else {
