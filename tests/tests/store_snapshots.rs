@@ -7,6 +7,7 @@ use std::path::{Path, PathBuf};
 use std::process::{Command, Output};
 use std::time::Duration;
 
+use minipod_identity::cluster_keys;
 use minipod_tests::cluster::{bin_dir, text};
 
 use crate::support::{Server, planted, temporary, until};
@@ -179,4 +180,70 @@ fn a_key_rotation_replaces_the_default_snapshots() {
     let keys = fs::read_to_string(server.dir.join("pki/secrets.key")).expect("the keys");
     let saved_keys = snapshots(&server).pop().expect("a snapshot").with_added_extension("keys");
     assert!(offset_of(&saved_keys, keys.split_whitespace().last().expect("a key")).is_some());
+}
+
+/// Writes new key files into `dir`. Returns the flags that name them, and a part of each private key.
+fn keys_from_flags(dir: &Path) -> (Vec<String>, Vec<String>) {
+    let keys = cluster_keys::generate(minipod_clock::now()).expect("keys");
+    let mut flags = Vec::new();
+    let mut private_parts = Vec::new();
+
+    for (flag, content) in [
+        ("ca-cert", keys.authority_certificate),
+        ("ca-key", keys.authority_key),
+        ("secrets-key", keys.secrets_keys),
+        ("token-key", keys.token_key),
+    ] {
+        let file = dir.join(flag);
+        fs::write(&file, &content).expect("written");
+        flags.push(format!("--{flag}={}", file.display()));
+
+        if flag != "ca-cert" {
+            private_parts.push(content.split_whitespace().find(|word| word.len() > 40).expect("base64").to_owned());
+        }
+    }
+
+    (flags, private_parts)
+}
+
+fn assert_no_file_has(dir: &Path, words: &[String]) {
+    for entry in fs::read_dir(dir).expect("listed").flatten() {
+        let file = entry.path();
+        assert!(words.iter().all(|word| offset_of(&file, word).is_none()), "{} has a key", file.display());
+    }
+}
+
+#[test]
+fn keys_from_flags_stay_out_of_default_snapshots() {
+    let root = temporary();
+    let (key_flags, private_parts) = keys_from_flags(root.path());
+    let flags: Vec<&str> = key_flags.iter().map(String::as_str).chain(FAST).collect();
+    let read_secret = ["get", "secret", "kept-secret", "-o", "jsonpath={.data.a}"];
+
+    let mut server = Server::new(&root, "store");
+    server.start_embedded(&flags);
+    server.stdout_of(&["create", "secret", "generic", "kept-secret", "--from-literal=a=b"]);
+    create(&server, "later-map");
+    let first = until_saved(&server, "later-map");
+    server.stop();
+    assert_no_file_has(&server.dir.join("snapshots"), &private_parts);
+
+    flip_bit_in(&server.dir.join(LOG), "kept-secret");
+    let restored = text(&run_in_shell(&printed_command(&mut server)).stderr);
+    assert!(restored.contains("needs the same --ca-cert"), "{restored}");
+    server.start_embedded(&flags);
+    assert_eq!(server.stdout_of(&read_secret).trim(), "Yg==");
+    assert_no_file_has(&server.dir.join("pki"), &private_parts);
+
+    // No flag has the new key, so the snapshot must bring it to a new disk.
+    server.stdout_of(&["secrets", "rotate-key"]);
+    server.stop();
+    assert_no_file_has(&server.dir.join("snapshots"), &private_parts);
+    assert!(!first.with_added_extension("rotated-keys").exists());
+
+    let newest = snapshots(&server).pop().expect("a snapshot");
+    let mut new = Server::new(&root, "new");
+    new.stdout_of(&["store", "restore", &newest.to_string_lossy(), "--data-dir", &new.dir.to_string_lossy()]);
+    new.start_embedded(&flags);
+    assert_eq!(new.stdout_of(&read_secret).trim(), "Yg==");
 }

@@ -1,4 +1,5 @@
 //! The snapshot directory. `NAME.db` and `NAME.db.keys` are the same files as those of `minictl store snapshot`.
+//! A server with keys from flags writes `NAME.db.rotated-keys` instead of the second.
 //! `NAME.db.json` has the metadata. It is written first and deleted last, so a crash leaves no file without an owner.
 
 use std::{
@@ -13,13 +14,13 @@ use minipod_store::tool::verify_saved;
 
 use super::{
     content::sha256,
+    keys::{ALL_KEYS, KeyFile, ROTATED_KEYS},
     policy::{self, Continuity, DiskSpace, Metadata, Position, Snapshot, Timing},
 };
 
 /// All attempts use the same temporary files, so that crashes do not fill the disk.
 const DRAFT: &str = "draft";
 const SMALL_DRAFT: &str = "draft.keys";
-const KEYS: &str = ".keys";
 const METADATA: &str = ".json";
 
 /// The directory, which need not exist.
@@ -35,7 +36,7 @@ impl SnapshotDir {
     }
 
     fn is_valid(&self, snapshot: &Snapshot) -> bool {
-        let has_usable_keys = match (fs::read(self.beside(&snapshot.name, KEYS)), &snapshot.metadata) {
+        let has_usable_keys = match (self.read_keys(&snapshot.name), &snapshot.metadata) {
             (Ok(keys), Some(metadata)) => sha256(&keys) == metadata.keys_digest,
             (Ok(_), None) => true,
             // Without the file, a restore keeps the keys of the data directory.
@@ -79,7 +80,7 @@ impl SnapshotDir {
     /// The metadata for a snapshot of an earlier version, of which only the revision is known.
     fn infer(&self, snapshot: &Snapshot, now: &Position) -> Option<Metadata> {
         let revision = verify_saved(&self.0.join(&snapshot.name)).ok()?.revision;
-        let keys = fs::read(self.beside(&snapshot.name, KEYS)).unwrap_or_default();
+        let keys = self.read_keys(&snapshot.name).unwrap_or_default();
 
         Some(Metadata {
             name: snapshot.name.clone(),
@@ -99,14 +100,14 @@ impl SnapshotDir {
     }
 
     /// Makes a snapshot of the complete download.
-    pub(super) fn commit_draft(&self, metadata: Metadata, keys: &str) -> io::Result<Snapshot> {
+    pub(super) fn commit_draft(&self, metadata: Metadata, keys: &KeyFile) -> io::Result<Snapshot> {
         let file = self.0.join(&metadata.name);
         if file.exists() {
             return Err(io::Error::other(format!("{} exists already", metadata.name)));
         }
 
         self.write_metadata(&metadata)?;
-        self.write_private(&self.beside(&metadata.name, KEYS), keys.as_bytes())?;
+        self.write_private(&self.beside(&metadata.name, keys.suffix), keys.text.as_bytes())?;
         fs::rename(self.0.join(DRAFT), &file)?;
         sync_parent(&file)?;
 
@@ -135,7 +136,9 @@ impl SnapshotDir {
     }
 
     pub(super) fn remove(&self, name: &str) -> io::Result<()> {
-        ["", KEYS, METADATA].into_iter().try_for_each(|suffix| remove_if_present(&self.beside(name, suffix)))
+        ["", ALL_KEYS, ROTATED_KEYS, METADATA]
+            .into_iter()
+            .try_for_each(|suffix| remove_if_present(&self.beside(name, suffix)))
     }
 
     pub(super) fn space(&self) -> io::Result<DiskSpace> {
@@ -171,6 +174,13 @@ impl SnapshotDir {
         let file = fs::metadata(self.0.join(&name))?;
 
         Ok(Snapshot { name, bytes: file.len(), modified: file.modified()?, metadata })
+    }
+
+    fn read_keys(&self, name: &str) -> io::Result<Vec<u8>> {
+        match fs::read(self.beside(name, ALL_KEYS)) {
+            Err(error) if error.kind() == ErrorKind::NotFound => fs::read(self.beside(name, ROTATED_KEYS)),
+            result => result,
+        }
     }
 
     fn read_metadata(&self, name: &str) -> Option<Metadata> {

@@ -4,10 +4,12 @@
 //! |---|---|
 //! | `policy.rs` | decides when to save, what to delete, and when to stop; no I/O |
 //! | `files.rs` | the snapshot directory |
+//! | `keys.rs` | chooses the keys that are saved with a snapshot |
 //! | `content.rs` | tells real changes from the writes of an idle cluster |
 
 mod content;
 mod files;
+mod keys;
 mod policy;
 #[cfg(test)]
 mod tests;
@@ -17,7 +19,6 @@ use std::{io, path::PathBuf, sync::Arc, time::Duration};
 use minipod_apiserver_members::cluster_keys::Keeper;
 use minipod_apiserver_storage::{StoreError, error::ApiError};
 use minipod_apiserver_write::events::Recorder;
-use minipod_identity::cluster_keys;
 use minipod_proto::v1::Time;
 use minipod_store::{
     remote::{RemoteError, SnapshotDownload},
@@ -29,6 +30,7 @@ use tokio::{
 };
 
 pub(crate) use self::files::SnapshotDir;
+use self::keys::KeyFile;
 pub use self::policy::Timing;
 use self::policy::{Continuity, Metadata, Position, Snapshot};
 use super::data_facts::OwnFailures;
@@ -228,12 +230,12 @@ impl Snapshotter {
 
     async fn save(&self, inventory: Inventory, content: String) -> Result<Snapshot, SnapshotError> {
         // Without the keys, the download would be in vain.
-        self.keeper.export()?;
+        KeyFile::export(&self.keeper, self.schedule.timing)?;
         let (encryption, _) = self.keeper.storage.encryption().await?;
         let download = self.download().await?;
 
         // The keys are read after the content, so that they include a key that was made meanwhile.
-        let keys = cluster_keys::backup(&self.keeper.export()?);
+        let keys = KeyFile::export(&self.keeper, self.schedule.timing)?;
         spawn_blocking(move || download.finish("the store")).await??;
 
         let Schedule { timing, keep, .. } = self.schedule;
@@ -243,7 +245,7 @@ impl Snapshotter {
             sequence,
             position: inventory.position,
             content,
-            keys_digest: content::sha256(keys.as_bytes()),
+            keys_digest: content::sha256(keys.text.as_bytes()),
             secrets_key: encryption.key,
             purge_revision: encryption.purge_revision,
             is_ahead: false,

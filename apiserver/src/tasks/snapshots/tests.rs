@@ -15,6 +15,7 @@ use prost::Message as _;
 
 use super::{
     SnapshotDir, content,
+    keys::{ALL_KEYS, KeyFile},
     policy::{self, Continuity, DiskSpace, Metadata, Position, Snapshot, Timing},
 };
 
@@ -50,7 +51,7 @@ fn snapshot(timing: Timing, sequence: u64, mib: u64) -> Snapshot {
 fn save(dir: &SnapshotDir, metadata: Metadata) -> String {
     fs::write(dir.prepare_draft().expect("a directory"), "data").expect("a draft");
 
-    dir.commit_draft(metadata, "keys").expect("a snapshot").name
+    dir.commit_draft(metadata, &KeyFile { suffix: ALL_KEYS, text: "keys".to_owned() }).expect("a snapshot").name
 }
 
 #[test]

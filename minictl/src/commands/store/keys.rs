@@ -4,12 +4,16 @@
 //!
 //! The file is a JSON object with the name and the text of each file that API servers share. An API server unpacks it
 //! when it finds it as `pki/backup.keys` in its data directory.
+//!
+//! If a server has its keys from flags, its automatic snapshots have `SNAPSHOT.rotated-keys` instead. That file has only
+//! the keys for Secrets that `--secrets-key` lacks, in the format of `secrets.key`.
 
 use std::fs::{self, DirBuilder};
+use std::io::ErrorKind;
 use std::os::unix::fs::DirBuilderExt as _;
 use std::path::{Path, PathBuf};
 
-use minipod_identity::cluster_keys::{self, BACKUP};
+use minipod_identity::cluster_keys::{self, BACKUP, SECRETS_KEYS};
 
 use crate::connection::{self, ConnectionArgs};
 use crate::console::{print_stderr, print_warning};
@@ -73,15 +77,23 @@ async fn export(args: &ConnectionArgs, snapshot: &Path) -> Result<String, CliErr
     Ok(cluster_keys::backup(&files))
 }
 
-/// Copies `SNAPSHOT.keys` into a restored data directory, or warns that the file is missing.
+/// Copies the snapshot's keys into a restored data directory, or warns that they are missing.
 pub fn restore(snapshot: &Path, data_dir: &Path) -> Result<(), CliError> {
     let (file, dir) = (keys_file(snapshot), data_dir.join("pki"));
     let target = dir.join(BACKUP);
+    let rotated = snapshot.with_added_extension("rotated-keys");
+
     if file.exists() {
         let keys = fs::read(&file).map_err(CliError::file("read", &file))?;
         DirBuilder::new().recursive(true).mode(0o700).create(&dir).map_err(CliError::file("create", &dir))?;
         write_private(&target, &keys)?;
         print_stderr!("the cluster's keys are restored from {}", file.display());
+    } else if rotated.exists() {
+        add_rotated_keys(&rotated, &dir)?;
+        print_stderr!(
+            "this snapshot has no copy of the keys from flags: the API server needs the same --ca-cert, --ca-key and \
+             --secrets-key as before"
+        );
     } else if contains(snapshot, AUTHORITY)? {
         let (file, target, dir) = (file.display(), target.display(), dir.display());
         print_warning!(
@@ -90,4 +102,28 @@ pub fn restore(snapshot: &Path, data_dir: &Path) -> Result<(), CliError> {
         );
     }
     Ok(())
+}
+
+/// Adds the keys in `file` to `secrets.key` in `dir`. Existing keys stay, because newer snapshots may need them.
+fn add_rotated_keys(file: &Path, dir: &Path) -> Result<(), CliError> {
+    let saved = fs::read_to_string(file).map_err(CliError::file("read", file))?;
+    let target = dir.join(SECRETS_KEYS);
+    let present = match fs::read_to_string(&target) {
+        Err(error) if error.kind() == ErrorKind::NotFound => String::new(),
+        result => result.map_err(CliError::file("read", &target))?,
+    };
+
+    let missing: Vec<&str> = saved.lines().filter(|line| !has_key_of(&present, line)).collect();
+    if missing.is_empty() {
+        return Ok(());
+    }
+
+    let lines: Vec<&str> = present.lines().chain(missing).collect();
+    DirBuilder::new().recursive(true).mode(0o700).create(dir).map_err(CliError::file("create", dir))?;
+    Ok(write_private(&target, format!("{}\n", lines.join("\n")).as_bytes())?)
+}
+
+/// Whether `keys` has the key in this line, under any number.
+fn has_key_of(keys: &str, line: &str) -> bool {
+    line.split_once(' ').is_some_and(|(_, key)| keys.contains(key))
 }

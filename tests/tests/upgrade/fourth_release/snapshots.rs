@@ -24,11 +24,12 @@ pub fn await_first(user: &OldUser, daemons: &Daemons) {
     }
 }
 
+/// `minictl up` gives the keys by flags, so a snapshot has only those of later rotations.
 fn find_snapshot(daemons: &Daemons, server: &str) -> Option<PathBuf> {
     let directory = daemons.data().join(format!("store-{server}/snapshots"));
     fs::read_dir(directory)
         .ok()?
         .map(|entry| entry.expect("a directory entry").path())
         .filter(|path| path.extension().is_some_and(|extension| extension == "db"))
-        .find(|path| path.with_extension("db.keys").is_file())
+        .find(|path| path.with_extension("db.rotated-keys").is_file())
 }
