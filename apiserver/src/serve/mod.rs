@@ -23,6 +23,7 @@ mod etcd_flags;
 mod grpc;
 mod join;
 mod moved;
+mod peer_list;
 mod ports;
 mod state_metrics;
 mod store;

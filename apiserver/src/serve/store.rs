@@ -32,7 +32,7 @@ use minipod_store::{
 use tokio::net::TcpListener;
 use tonic::service::Routes;
 
-use super::{Config, Replica, StartError, StoreAt, StoreListen, moved};
+use super::{Config, Replica, StartError, StoreAt, StoreListen, moved, peer_list};
 
 /// The default port on which joined members serve each other.
 const DEFAULT_PEER_PORT: u16 = 7660;
@@ -173,6 +173,10 @@ async fn open_replica(
     tunnels: &Arc<Tunnels>,
     metrics: &Arc<Metrics>,
 ) -> Result<Store, StartError> {
+    for warning in peer_list::warnings(&replica.members) {
+        tracing::warn!("{warning}");
+    }
+
     let mut options = minipod_store::service::Config::alone(replica.dir.clone());
     options.peer_tls = dialer.tls.clone();
     options.name = replica.name.clone();
