@@ -34,6 +34,13 @@ pub fn restore_with_saved_password(user: &User, destination: &Destination, node:
     forget_destination(user);
     assert_has(&both(&user.run(&format!("{define} {of_cluster}"))), &["0 backups of the cluster", RESTORE]);
 
+    // The share was not mounted at the first attempt.
+    forget_destination(user);
+    let unmounted = destination.beside("unmounted");
+    fs::create_dir(&unmounted).expect("a directory");
+    user.ok(&format!("backup destination default --directory {node}:{} {of_shop}", unmounted.display()));
+    assert_has(&both(&user.run(&format!("{define} {of_shop}"))), &["read-only", RESTORE]);
+
     // The user may have copied only the namespace's directory.
     forget_destination(user);
     fs::rename(destination.path().join("cluster"), destination.beside("cluster")).expect("moved");

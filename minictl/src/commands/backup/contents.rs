@@ -22,7 +22,9 @@ pub async fn read(connection: &Connection, destination: &str, password: &Passwor
     let of_cluster = BackupName { destination: destination.to_owned(), ..BackupName::default() };
     match password {
         PasswordChange::KeepNamespaces => with_namespace_passwords(connection, &of_cluster, None).await,
-        PasswordChange::AddNamespace(added) => with_namespace_passwords(connection, &of_cluster, Some(added)).await,
+        PasswordChange::AddNamespace(added) | PasswordChange::MoveToNamespaces(added) => {
+            with_namespace_passwords(connection, &of_cluster, Some(added)).await
+        }
         PasswordChange::AddCluster(_) => with_new_cluster_password(connection, &of_cluster).await,
         PasswordChange::KeepCluster => {
             let backups = connection.client.list_backups(&of_cluster).await?;

@@ -157,9 +157,22 @@ async fn save(
     let plan = passwords::plan(name, &secret, password, is_new_place.then(minipod_backup::new_password))?;
 
     match (save_with(connection, options, &plan.first).await, plan.fallback) {
+        (Err(error), Some(fallback @ PasswordChange::MoveToNamespaces(_))) => {
+            // A destination that is only out of reach must not be read-only even for a moment.
+            if !is_about_password(&error) {
+                return Err(error);
+            }
+
+            save_with(connection, options, &fallback).await.or(Err(error))
+        }
         (Err(_), Some(fallback)) => save_with(connection, options, &fallback).await,
         (outcome, _) => outcome,
     }
+}
+
+/// The API server has no status code of its own for a missing or wrong password.
+fn is_about_password(error: &CliError) -> bool {
+    error.to_string().contains("password")
 }
 
 /// Writes the objects and reads the place. If that fails, it undoes the writes.
@@ -210,7 +223,7 @@ async fn save_with(
                 }
             }
             // The errors of a directory and of S3 have their own advice.
-            let hint = match error.to_string().contains("password") {
+            let hint = match is_about_password(&error) {
                 true => "a place with backups needs their password: --password-file FILE",
                 false => "correct that, and run the command again",
             };

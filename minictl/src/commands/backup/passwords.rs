@@ -17,6 +17,9 @@ pub enum PasswordChange {
     KeepNamespaces,
     AddCluster(String),
     AddNamespace(String),
+    /// The stored password is a namespace's after all. At an empty place, such as a share that is not mounted yet, every
+    /// password counts as the cluster's.
+    MoveToNamespaces(String),
 }
 
 impl PasswordChange {
@@ -25,6 +28,10 @@ impl PasswordChange {
         let (key, value) = match self {
             PasswordChange::KeepCluster | PasswordChange::KeepNamespaces => return None,
             PasswordChange::AddCluster(password) => (PASSWORD_KEY, password.clone()),
+            PasswordChange::MoveToNamespaces(password) => {
+                secret.data.retain(|key, value| key != PASSWORD_KEY || value.trim_ascii() != password.as_bytes());
+                return PasswordChange::AddNamespace(password.clone()).applied_to(secret);
+            }
             PasswordChange::AddNamespace(password) => {
                 let stored = secret.data.get(NAMESPACE_PASSWORDS_KEY).cloned().unwrap_or_default();
                 let stored = String::from_utf8_lossy(&stored);
@@ -64,6 +71,10 @@ pub fn plan(
                 password_secret(destination)
             ),
         )),
+        (Some(_), Some(given)) => Ok(PasswordPlan {
+            first: PasswordChange::KeepCluster,
+            fallback: Some(PasswordChange::MoveToNamespaces(given)),
+        }),
         // The read-only meaning comes first, so that no schedule can write with a namespace's password meanwhile.
         (None, Some(given)) => Ok(PasswordPlan {
             first: PasswordChange::AddNamespace(given.clone()),
@@ -79,7 +90,7 @@ pub fn plan(
 
 #[cfg(test)]
 mod tests {
-    use super::PasswordChange::{AddCluster, AddNamespace, KeepCluster, KeepNamespaces};
+    use super::PasswordChange::{AddCluster, AddNamespace, KeepCluster, KeepNamespaces, MoveToNamespaces};
     use super::*;
 
     fn secret_after(changes: &[PasswordChange]) -> Secret {
@@ -106,7 +117,7 @@ mod tests {
             (&read_only, None, None, KeepNamespaces, None),
             (&read_only, Some("x"), Some("new"), AddNamespace("x".into()), Some(AddCluster("x".into()))),
             (&writable, None, Some("new"), KeepCluster, None),
-            (&writable, Some("all"), None, KeepCluster, None),
+            (&writable, Some("all"), None, KeepCluster, Some(MoveToNamespaces("all".into()))),
             (&Secret::default(), None, Some("new"), KeepCluster, None),
         ] {
             let found = plan("nas", stored, given.map(String::from), generated.map(String::from));
