@@ -30,17 +30,23 @@ pub(super) fn compare(dir: &Path, snapshot: u64) -> Result<bool, Status> {
 
     let listing = btrfs("subvolume list -c", &[&disk.top]).map_err(failed)?;
     let subvolume = dir.read_link().map_err(failed)?;
-    let live = Generations::find(&listing, &subvolume.file_name().unwrap_or_default().to_string_lossy());
-    let saved = Generations::find(&listing, &standby::name_of(snapshot));
+    let live_name = subvolume.file_name().unwrap_or_default().to_string_lossy();
 
-    // Taking a snapshot counts as a change of its source, in the same transaction.
-    let is_unchanged = live.zip(saved).is_some_and(|(live, saved)| live.changed == saved.created);
+    let is_unchanged = is_unchanged_since(&listing, &live_name, &standby::name_of(snapshot));
     if is_unchanged {
         BackupSnapshot::sweep(&disk);
         delete_older(&disk, snapshot)?;
     }
 
     Ok(is_unchanged)
+}
+
+/// Depending on the kernel, taking a snapshot may count as a change of its source, in the same transaction.
+fn is_unchanged_since(listing: &str, live_name: &str, snapshot_name: &str) -> bool {
+    let live = Generations::find(listing, live_name);
+    let saved = Generations::find(listing, snapshot_name);
+
+    live.zip(saved).is_some_and(|(live, saved)| live.changed <= saved.created)
 }
 
 /// The numbers of the btrfs transactions that created a subvolume and last changed it.
@@ -123,4 +129,21 @@ impl Confirmations {
 /// A deleted file stays mounted only until the next reboot, and a read-only disk cannot be promoted.
 fn usable_snapshots(disk: &Disk) -> Vec<u64> {
     if disk.file().exists() && !disk.is_read_only() { standby::complete(disk) } else { Vec::new() }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_generation_after_the_snapshot_is_a_change() {
+        for (generation, is_unchanged) in [(9, true), (12, true), (13, false)] {
+            let listing = format!(
+                "ID 256 gen {generation} cgen 7 top level 5 path live\nID 257 gen 14 cgen 12 top level 5 path snap-1"
+            );
+
+            assert_eq!(is_unchanged_since(&listing, "live", "snap-1"), is_unchanged, "{generation}");
+            assert!(!is_unchanged_since(&listing, "live", "snap-2"));
+        }
+    }
 }

@@ -148,6 +148,22 @@ fn damage_is_found_although_the_page_cache_has_good_data() {
 }
 
 #[test]
+fn the_copy_of_a_file_without_checksums_has_checksums() {
+    let source_claims = tempfile::tempdir().expect("a directory");
+    let mut source = Volume::create(source_claims.path(), 1 << 20);
+    source.shell("chattr +C .; yes PRECIOUS | head -c 200000 >file");
+    let snapshot = source.take_snapshot();
+
+    let standby_claims = tempfile::tempdir().expect("a directory");
+    let copy = Volume::create(standby_claims.path(), 1 << 20);
+    copy.shell(&format!("btrfs send '{}' | btrfs receive .; sync -f .", snapshot.display()));
+    assert!(copy.is_intact());
+
+    copy.damage("PRECIOUS");
+    assert!(!copy.is_intact());
+}
+
+#[test]
 fn a_disk_that_is_not_mounted_counts_as_damaged_only_if_it_is() {
     let claims = tempfile::tempdir().expect("a directory");
     let volume = Volume::create(claims.path(), 1 << 20);
