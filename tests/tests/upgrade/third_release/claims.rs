@@ -75,6 +75,9 @@ pub fn state(user: &OldUser) -> Vec<String> {
 /// Waits until the standby copy has all writes so far, and returns its node.
 pub fn await_standby_round(user: &OldUser) -> String {
     let since_ms = now_ms() as i64;
+    // An idle volume gets no rounds. `DESCRIBE` leaves out the time of this directory.
+    shell(user, "data", "mirrored", "touch .");
+
     // An idle volume has no rounds. This changes only the ctime.
     shell(user, "data", "mirrored", "chmod u+r .");
 
