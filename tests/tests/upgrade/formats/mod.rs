@@ -16,8 +16,18 @@ use objects::Objects;
 const SAMPLES: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/testdata/formats");
 
 #[test]
+fn version_1_opens_whole() {
+    assert_opens_whole(1);
+}
+
+#[test]
 fn version_2_opens_whole() {
     assert_opens_whole(2);
+}
+
+#[test]
+fn version_3_opens_whole() {
+    assert_opens_whole(3);
 }
 
 #[test]
