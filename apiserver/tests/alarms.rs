@@ -134,7 +134,7 @@ async fn a_heartbeat_needs_no_write_and_a_lost_store_is_told() {
     let _server = Server::start(hasty).await;
     chat.until_news("StoreDown", true).await;
     assert_eq!(news_in(&chat.requests()).iter().filter(|news| news.kind == "StoreDown").count(), 2);
-    assert!(alive.requests().len() > calls + 1);
+    alive.until("heartbeats after the restart", |requests| requests.len() > calls + 1).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
