@@ -27,8 +27,8 @@ use serde::Serialize;
 
 use crate::{
     agent::Agent,
+    confirmations::Confirmations,
     decide::author::author_of,
-    idle::Confirmations,
     places::Places,
     setback::{Attempt, Setback},
     turns::Turns,

@@ -17,7 +17,7 @@
 //! | `backup`, `care` | the jobs of a backup plan, and of a destination |
 //! | [`protect`] | their procedures |
 //! | `standby`, `size` | renew the standby copies of some claims, and let their disks grow |
-//! | `idle` | checks the standby copies of volumes that do not change |
+//! | `idle`, `idle_check`, `confirmations` | check the standby copies of volumes that do not change |
 //! | `shelf`, `destination`, `lock` | open and lock the repositories of a BackupDestination |
 //! | `cluster`, `agent`, `setback` | the jobs' access to the store and to nodes, and their errors |
 //! | [`places`], [`turns`] | limit the jobs that work at once, and keep them apart |
@@ -31,10 +31,12 @@ mod care;
 mod care_service;
 mod change;
 mod cluster;
+mod confirmations;
 pub mod decide;
 mod destination;
 mod future_pods;
 mod idle;
+mod idle_check;
 mod image_recovery;
 mod lock;
 pub mod metrics;

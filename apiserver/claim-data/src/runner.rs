@@ -13,7 +13,7 @@ use tokio::task::{AbortHandle, JoinError, JoinSet};
 use crate::{
     Cluster, backup, care, change,
     decide::agenda::{Action, Due, Job, KINDS, agenda, only_looks},
-    idle,
+    idle_check,
     setback::Attempt,
     standby, upkeep,
 };
@@ -166,7 +166,7 @@ async fn dispatch(cluster: &Arc<Cluster>, job: &Job, entry: Arc<CachedObject>) -
         Action::Care => care::run(cluster, object).await?,
         Action::ReportOverdue => return Ok(backup::report_overdue(cluster, object)),
         Action::RenewStandby => return standby::renew(cluster, &claim).await,
-        Action::CheckIdle | Action::EndIdle => return idle::check(cluster, &claim).await,
+        Action::CheckIdle | Action::EndIdle => return idle_check::check(cluster, &claim).await,
         Action::TellLosses => return upkeep::tell_losses(cluster, &claim).await.map(|()| Duration::ZERO),
         Action::Tidy => return upkeep::tidy(cluster, &claim).await,
         Action::FailOver => return upkeep::fail_over(cluster, &claim).await,

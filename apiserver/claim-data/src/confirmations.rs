@@ -1,0 +1,34 @@
+//! Remembers when each standby copy was last current, so that the checks of idle volumes need no write.
+
+use std::{collections::HashMap, sync::Mutex};
+
+use minipod_component_base::lock;
+use minipod_proto::{Resource, claim_data::Standby, v1::PersistentVolumeClaim as Claim};
+
+/// When this server last found each volume equal to its recorded snapshot, by the key of the claim.
+#[derive(Default)]
+pub struct Confirmations(Mutex<HashMap<String, Confirmation>>);
+
+struct Confirmation {
+    copy_id: String,
+    snapshot: u64,
+    time_ms: i64,
+}
+
+impl Confirmations {
+    /// `exists` tells whether the claim with a key is still stored. The entries of other claims are dropped.
+    pub fn remember(&self, claim: &Claim, snapshot: u64, time_ms: i64, exists: impl Fn(&str) -> bool) {
+        let mut all = lock(&self.0);
+        if all.insert(claim.key(), Confirmation { copy_id: claim.copy_id(), snapshot, time_ms }).is_none() {
+            all.retain(|key, _| exists(key));
+        }
+    }
+
+    /// The time of the last confirmation, if it was for this copy.
+    pub fn last_ms(&self, claim: &Claim, copy: &Standby) -> Option<i64> {
+        let all = lock(&self.0);
+        let last = all.get(&claim.key())?;
+
+        (last.copy_id == claim.copy_id() && last.snapshot == copy.snapshot).then_some(last.time_ms)
+    }
+}
