@@ -8,7 +8,7 @@ use minipod_client::{Client, DeleteOptions, Impersonation, Options, Query};
 use minipod_identity::user::NODES;
 use minipod_proto::{
     Resource,
-    v1::{Pod, ProblemList},
+    v1::{Pod, ProblemList, Toleration},
 };
 
 use super::{binding, kubernetes::User, object, patient, refused};
@@ -36,6 +36,9 @@ async fn until_listed(client: &Client, namespace: &str, wanted: &[&str]) -> Prob
 async fn create_pod(admin: &Client, (namespace, name): (&str, &str), node: &str, phase: &str) {
     let mut pod = support::pod(name, "1m", "1Mi");
     (pod.meta_mut().namespace, pod.spec_mut().node_name) = (namespace.into(), node.into());
+    // The server may already have tainted the node as unreachable.
+    pod.spec_mut().tolerations.push(Toleration { operator: "Exists".into(), ..Toleration::default() });
+
     let created = eventually("the pod is created", || async {
         admin.create(pod.clone()).await.map_err(|error| error.to_string())
     });
