@@ -210,6 +210,9 @@ async fn ports_terminals_and_logs_of_a_pod() {
     assert!(!none.status.success() && text(&none.stderr).contains("no node has"), "{}", text(&none.stderr));
     let gone = cluster.minictl(&["image", "save", "minipod.local/toolbox", "-o", &at("none.tar")]);
     assert!(!gone.status.success() && !std::path::Path::new(&at("none.tar")).exists(), "{}", text(&gone.stderr));
+
+    // A failed save leaves the earlier archive intact.
+    assert!(!cluster.minictl(&["image", "save", "minipod.local/toolbox", "-o", &archive]).status.success());
     let loaded = ran(&["image", "load", &archive]);
     assert!(
         ["toolbox", "busybox"].iter().all(|one| loaded.contains(&format!("minipod.local/{one}:latest"))),
@@ -245,6 +248,18 @@ async fn ports_terminals_and_logs_of_a_pod() {
     cluster.local.stop().expect("taken down");
 }
 
+fn assert_kubeconfig_spares_an_existing_file(cluster: &Cluster) {
+    let existing = tempfile::NamedTempFile::new().expect("a file");
+    std::fs::write(&existing, "another cluster").expect("written");
+
+    let mut command = Command::new(bin_dir().join("minictl"));
+    command.arg("--kubeconfig").arg(cluster.local.admin_kubeconfig()).arg("kubeconfig").arg(existing.path());
+    let refused = command.output().expect("minictl runs");
+
+    assert!(text(&refused.stderr).contains("exists already"), "{}", text(&refused.stderr));
+    assert_eq!(std::fs::read_to_string(&existing).expect("the file"), "another cluster");
+}
+
 #[tokio::test(flavor = "multi_thread")]
 async fn what_people_type_who_know_kubectl() {
     let cluster = Cluster::start(&[("node-a", "1Gi")]).await;
@@ -253,6 +268,8 @@ async fn what_people_type_who_know_kubectl() {
         assert!(ran.status.success(), "{arguments:?}: {}", text(&ran.stderr));
         text(&ran.stdout)
     };
+    assert_kubeconfig_spares_an_existing_file(&cluster);
+
     let image = "--image=minipod.local/busybox";
     let script = "mkdir /www; echo page >/www/index.html; echo up; exec httpd -f -p 127.0.0.1:80 -h /www";
     assert_eq!(

@@ -98,10 +98,18 @@ fn a_store_is_looked_at_saved_checked_and_restored() {
     assert_eq!(mode & 0o777, 0o600, "others could read the Secrets in it");
     // The API server can also deliver a snapshot, even if its store does not listen on a port.
     let through_api = root.path().join("through-api.db");
+    let similar = ["through-api.part", "through-api.keys"].map(|name| root.path().join(name));
+    for file in &similar {
+        fs::write(file, "the user's").expect("written");
+    }
+
     let message = server.stdout_of(&["store", "snapshot", &through_api.to_string_lossy()]);
     assert!(message.starts_with("saved ") && !message.contains(" 0 keys"), "{message}");
     assert_eq!(through_api.metadata().expect("the snapshot").permissions().mode() & 0o777, 0o600);
     assert!(!root.path().join("through-api.db.part").exists());
+    for file in &similar {
+        assert_eq!(fs::read_to_string(file).expect("the similar file"), "the user's");
+    }
     let verified = server.stdout_of(&["store", "verify", &saved_text]);
     assert!(verified.contains("form etcd\nchecksum yes\n") && verified.contains("\nrevision "), "{verified}");
     let data = server.dir.to_string_lossy().into_owned();

@@ -19,7 +19,12 @@ fn the_store_of_an_old_backup_shows_the_same_objects() {
     let mut server = Server::new(&root, "store");
     let [file, directory, password, store] =
         ["backup.db", "backups", "password.txt", "store"].map(|name| root.path().join(name).display().to_string());
+
+    let similar = root.path().join("backup.keys");
+    fs::write(&similar, "the user's").expect("written");
     server.stdout_of(&["backup", "fetch", &file, "--directory", &directory, "--password-file", &password]);
+    assert_eq!(fs::read_to_string(&similar).expect("the similar file"), "the user's");
+
     server.stdout_of(&["store", "restore", &file, "--data-dir", &store]);
     server.start_embedded(&["--secure-listen=127.0.0.1:0", "--node-grace=1h"]);
 
