@@ -48,9 +48,14 @@ pub async fn is_current(cluster: &Cluster, claim: &Claim, copy: &Standby) -> Att
 /// The recorded copy, with the time of the last check that this server or the standby's agent remembers.
 pub async fn recall(cluster: &Cluster, claim: &Claim, copy: &Standby) -> Attempt<Standby> {
     let state = ask_standby(cluster, claim, copy, None).await?;
+
+    Ok(with_last_check(cluster, claim, copy, &state))
+}
+
+fn with_last_check(cluster: &Cluster, claim: &Claim, copy: &Standby, state: &StandbyState) -> Standby {
     let confirmed_ms = [state.current_at_ms, cluster.confirmations.last_ms(claim, copy)];
 
-    Ok(with_latest_time(copy, &confirmed_ms, cluster.now_ms()))
+    with_latest_time(copy, &confirmed_ms, cluster.now_ms())
 }
 
 /// The copies that a promotion of these claims would use, each with its latest known time.
@@ -61,8 +66,9 @@ pub async fn copies_to_promote(cluster: &Cluster, claims: &[Claim]) -> Attempt<V
         let stored = cluster.claim(claim.namespace(), claim.name())?.data().standby;
         let copy = stored.ok_or_else(|| Setback::Wait(format!("claim {} has no standby copy now", claim.name())))?;
 
-        available.push(ask_standby(cluster, claim, &copy, None).await?.snapshots);
-        copies.push(recall(cluster, claim, &copy).await?);
+        let state = ask_standby(cluster, claim, &copy, None).await?;
+        copies.push(with_last_check(cluster, claim, &copy, &state));
+        available.push(state.snapshots);
     }
 
     let recorded: Vec<u64> = copies.iter().map(|copy| copy.snapshot).collect();
