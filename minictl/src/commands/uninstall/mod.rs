@@ -88,14 +88,17 @@ pub async fn run(options: &UninstallArgs) -> Result<(), CliError> {
     }
     if !options.keep_data {
         remove_dir(&claim_disks)?;
-        let StoreDir(store) = StoreDir::of(&OptionsFile::read(Service::ApiServer)?);
+
+        let server_options = OptionsFile::read(Service::ApiServer)?;
+        let StoreDir(store) = StoreDir::of(&server_options);
         if store == Path::new(DATA_DIR).join("store") {
             // The store and the cluster's keys go even if they have a disk of their own.
             remove_dir(&store)?;
         } else if !store.starts_with(DATA_DIR) {
             print_note!("the store in {} stays, because you chose that directory", store.display());
         }
-        let snapshots = OptionsFile::read(Service::ApiServer)?.get("MINIPOD_SNAPSHOT_DIR");
+
+        let snapshots = server_options.get("MINIPOD_SNAPSHOT_DIR");
         if let Some(dir) = snapshots.filter(|dir| !Path::new(dir).starts_with(DATA_DIR)) {
             print_note!("the snapshots in {dir} stay, with the cluster's keys, because you chose that directory");
         }
