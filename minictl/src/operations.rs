@@ -5,8 +5,10 @@ use std::io::IsTerminal;
 use std::time::Duration;
 
 use minipod_client::{ClientError, DeleteOptions, Query};
-use minipod_proto::data_kinds::{MoveSpec, PLACEMENT_WARNING, Phase, Progress, Typed, VolumeMove, new_object};
-use minipod_proto::v1::{Node, Object, ObjectMeta, PersistentVolumeClaim};
+use minipod_proto::data_kinds::{
+    MoveSpec, PLACEMENT_WARNING, Phase, Progress, SECRETS_NAMESPACE, Typed, VolumeMove, new_object,
+};
+use minipod_proto::v1::{Node, Object, ObjectMeta, PersistentVolumeClaim, Secret};
 use minipod_proto::{Kind, Resource};
 use serde::de::IgnoredAny;
 use tokio::time::{Instant, sleep};
@@ -39,6 +41,12 @@ pub fn progress(object: &Object) -> Progress {
 /// Reads an object; `None` if it does not exist.
 pub async fn find(connection: &Connection, kind: Kind, meta: &ObjectMeta) -> Result<Option<Object>, ClientError> {
     if_found(connection.client.get_object(kind, &meta.namespace, &meta.name).await)
+}
+
+/// Reads a Secret from the namespace of the backup destinations and alert targets.
+pub async fn find_system_secret(connection: &Connection, name: &str) -> Result<Option<Secret>, ClientError> {
+    let found = find(connection, Kind::Secret, &named(SECRETS_NAMESPACE, name)).await?;
+    Ok(found.and_then(|object| Secret::try_from(object).ok()))
 }
 
 /// Deletes this very object. It is no error if the object is gone or replaced.

@@ -11,12 +11,12 @@ use minipod_proto::data_kinds::{SECRETS_NAMESPACE, new_object};
 use minipod_proto::v1::{AlarmTestRequest, Node, Object, Secret};
 use minipod_proto::{Kind, Resource, names};
 
-use super::{HOW_TO_ADD, find_secret, has_foreign_keys, is_own_key, scope, secret_name, targets, test};
+use super::{HOW_TO_ADD, has_foreign_keys, is_own_key, scope, secret_name, targets, test};
 use crate::args;
 use crate::connection::Connection;
 use crate::console::{print, print_note};
 use crate::error::CliError;
-use crate::operations::named;
+use crate::operations::{find_system_secret, named};
 
 /// The largest file with a URL, a token or certificates.
 const MAX_FILE_BYTES: u64 = 512 << 10;
@@ -203,7 +203,7 @@ pub(super) async fn run(connection: &Connection, options: &AddAlarmArgs) -> Resu
     let mut spec = options.spec(url)?;
     let all = targets(connection).await?;
     let before = all.iter().find(|target| target.metadata.name == *name);
-    let stored = find_secret(connection, &spec.secret_name).await?;
+    let stored = find_system_secret(connection, &spec.secret_name).await?;
     if let Some(stored) = &stored {
         check_secret_is_own(stored, before, &all)?;
     }

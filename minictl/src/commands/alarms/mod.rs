@@ -14,7 +14,7 @@ use minipod_proto::{Kind, Resource};
 use crate::connection::Connection;
 use crate::console::{print, print_table_or, print_warning};
 use crate::error::CliError;
-use crate::operations::{self, named};
+use crate::operations::{self, find_system_secret};
 use crate::view::{age, table::Table, text};
 
 const HOW_TO_ADD: &str = "minictl alarms add NAME URL";
@@ -54,11 +54,6 @@ pub async fn run(connection: &Connection, command: &AlarmsCommand) -> Result<(),
 /// The name of the Secret that `add` writes.
 fn secret_name(target: &str) -> String {
     format!("alarm-{target}")
-}
-
-async fn find_secret(connection: &Connection, name: &str) -> Result<Option<Secret>, ClientError> {
-    let found = operations::find(connection, Kind::Secret, &named(SECRETS_NAMESPACE, name)).await?;
-    Ok(found.and_then(|object| Secret::try_from(object).ok()))
 }
 
 /// Whether `add` writes this key of a Secret.
@@ -184,7 +179,7 @@ async fn remove(connection: &Connection, name: &str) -> Result<(), CliError> {
     let is_shared = all.iter().filter(|other| other.spec.secret_name == *secret).count() > 1;
     let may_be_own = *secret == secret_name(name) && !is_shared;
 
-    let stored = match find_secret(connection, secret).await {
+    let stored = match find_system_secret(connection, secret).await {
         Err(error) if may_be_own => return Err(error.into()),
         found => found.unwrap_or_default(),
     };

@@ -18,7 +18,7 @@ use super::place::{self, DEFAULT_REGION, S3Login};
 use crate::connection::Connection;
 use crate::console::print_warning;
 use crate::error::CliError;
-use crate::operations::{self, named};
+use crate::operations::{self, find_system_secret, named};
 
 #[derive(Debug, Default, Args)]
 pub struct DestinationArgs {
@@ -153,7 +153,7 @@ async fn save(
     let spec = options.applied_to(stored.clone())?;
     let is_new_place = spec.directory != stored.directory || spec.s3 != stored.s3;
 
-    let secret = find_secret(connection, &password_secret(name)).await?.unwrap_or_default();
+    let secret = find_system_secret(connection, &password_secret(name)).await?.unwrap_or_default();
     let plan = passwords::plan(name, &secret, password, is_new_place.then(minipod_backup::new_password))?;
 
     match (save_with(connection, options, &plan.first).await, plan.fallback) {
@@ -247,11 +247,6 @@ async fn keys_change(connection: &Connection, name: &str, login: S3Login) -> Res
     Ok(Change { kind: Kind::Secret, meta, before, after: Some(secret.into()) })
 }
 
-async fn find_secret(connection: &Connection, name: &str) -> Result<Option<Secret>, ClientError> {
-    let found = operations::find(connection, Kind::Secret, &named(SECRETS_NAMESPACE, name)).await?;
-    Ok(found.and_then(|object| Secret::try_from(object).ok()))
-}
-
 /// The change of the Secret with the passwords; `None` if it exists and stays as it is.
 async fn password_change(
     connection: &Connection,
@@ -259,7 +254,7 @@ async fn password_change(
     password: &PasswordChange,
 ) -> Result<Option<Change>, CliError> {
     let meta = named(SECRETS_NAMESPACE, &password_secret(destination));
-    let before = find_secret(connection, &meta.name).await?;
+    let before = find_system_secret(connection, &meta.name).await?;
     let empty = Secret { metadata: Some(meta.clone()), ..Secret::default() };
     let after = password.applied_to(before.clone().unwrap_or(empty));
     if before.is_some() && after.is_none() {
