@@ -118,6 +118,7 @@ async fn a_heartbeat_needs_no_write_and_a_lost_store_is_told() {
     add_target(&server, "chat", &chat, webhook()).await;
     add_target(&server, "alive", &alive, json!({"format": "Heartbeat", "heartbeatSeconds": 1})).await;
     status_when(&server, "alive", |status| status.delivered_at.is_some()).await;
+    status_when(&server, "chat", |status| !status.sender.is_empty()).await;
     let store = Storage::connect(&[etcd.address()], &Default::default(), 128).expect("the store");
     let writes = || store.last_writes("/minipod/documents/minipod.dev/alarmtargets/");
     let (before, calls) = (writes().await.expect("read"), alive.requests().len());
