@@ -58,7 +58,7 @@ impl Node {
     /// a node, and keeps the features.
     #[must_use]
     pub fn can_encrypt(&self) -> bool {
-        self.network().is_some() || self.status().declared_features.iter().any(|name| name == features::ENCRYPTION)
+        self.network().is_some() || self.declares(features::ENCRYPTION)
     }
 
     /// Why the node cannot reach the cluster's stage, with the remedy.

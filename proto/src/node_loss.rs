@@ -191,14 +191,13 @@ pub enum Stays {
 /// # Errors
 /// The reason why the pod does not move at all.
 pub fn leaves_at(pod: &Pod, node: &Node, taint: &Taint) -> Result<Time, Stays> {
-    let declares = |feature: &str| node.status().declared_features.iter().any(|declared| declared == feature);
     if pod.is_terminal() {
         Err(Stays::Ended)
     } else if !claims::all_of_pod(pod).is_empty() && !has_shared_claims(pod) {
         Err(Stays::HasClaim)
     } else if !is_movable(pod) {
         Err(if wish(pod) == Some(MOVE) { Stays::OldPod } else { Stays::NotAsked })
-    } else if !declares(DEADLINES) || declares(&without_deadline(pod.uid())) {
+    } else if !node.declares(DEADLINES) || node.declares(&without_deadline(pod.uid())) {
         Err(Stays::NoDeadline)
     } else {
         tolerated_until(pod, taint).ok_or(Stays::Tolerates)

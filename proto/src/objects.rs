@@ -564,6 +564,12 @@ impl PodStatus {
 }
 
 impl Node {
+    /// Whether the node's agent has one of the [`features`](crate::features). An older agent lacks the newer ones.
+    #[must_use]
+    pub fn declares(&self, feature: &str) -> bool {
+        self.status().declared_features.iter().any(|declared| declared == feature)
+    }
+
     /// The spec, empty if there is none.
     pub fn spec(&self) -> &NodeSpec {
         self.spec.as_ref().unwrap_or_else(|| &NO_NODE_SPEC)

@@ -55,7 +55,7 @@ pub(crate) fn asks_for_fill(pod: &Pod) -> bool {
 }
 
 fn fills_volumes(node: &Node) -> bool {
-    node.status().declared_features.iter().any(|feature| feature == features::FILL_VOLUMES)
+    node.declares(features::FILL_VOLUMES)
 }
 
 impl Volumes {

@@ -20,7 +20,7 @@ pub(super) struct AgentOrigins {
 /// Whether the agent of this Node keeps logs.
 pub(crate) fn keeps_logs(node: &CachedObject) -> bool {
     let object = node.object.peek();
-    object.as_node().is_some_and(|node| node.status().declared_features.iter().any(|name| name == features::KEPT_LOGS))
+    object.as_node().is_some_and(|node| node.declares(features::KEPT_LOGS))
 }
 
 impl AgentOrigins {

@@ -99,7 +99,7 @@ fn first_eviction<'a>(pod: &Pod, node: &'a Node, timers: Timers) -> Option<(&'a 
 /// Whether no agent will report the end of a deleted pod. A movable pod leaves when its lease has ended.
 fn is_stranded(pod: &Pod, node: &Node) -> bool {
     // On the node of an earlier release, the taint may be from a time when it gave up no pods.
-    let gives_up_pods = node.status().declared_features.iter().any(|feature| feature == PERSISTENT_VOLUMES);
+    let gives_up_pods = node.declares(PERSISTENT_VOLUMES);
     pod.is_terminating() && is_out_of_service(node) && gives_up_pods && !node_loss::is_movable(pod)
 }
 

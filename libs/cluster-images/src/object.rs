@@ -20,7 +20,7 @@ const READABLE_NAME_BYTES: usize = 200;
 /// Whether a node's agent knows the images of the cluster.
 #[must_use]
 pub fn can_keep(node: &Node) -> bool {
-    node.status().declared_features.iter().any(|feature| feature == features::CLUSTER_IMAGES)
+    node.declares(features::CLUSTER_IMAGES)
 }
 
 #[derive(Debug, Clone, Default, PartialEq, Deserialize)]

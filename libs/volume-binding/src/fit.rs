@@ -29,7 +29,7 @@ impl Host {
     /// Reads a node.
     #[must_use]
     pub fn of(node: &Node) -> Host {
-        let mounts_volumes = node.status().declared_features.iter().any(|it| it == features::PERSISTENT_VOLUMES);
+        let mounts_volumes = node.declares(features::PERSISTENT_VOLUMES);
         Host { name: node.name().to_owned(), labels: node.meta().labels.clone(), mounts_volumes }
     }
 }

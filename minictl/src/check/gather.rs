@@ -143,7 +143,7 @@ async fn named_kernel(client: &Client, node: &Node) -> (String, Result<NodeInspe
     let not_asked = |reason: &str| Err(Unanswered { reason: reason.to_owned(), is_transient: false });
     let answer = if is_marked_silent(node) {
         not_asked("it is silent")
-    } else if !node.status().declared_features.iter().any(|feature| feature == features::INSPECTION) {
+    } else if !node.declares(features::INSPECTION) {
         not_asked("its agent is too old to tell what the kernel has")
     } else {
         client.inspect_node(node.name()).await.map_err(unanswered)

@@ -259,7 +259,7 @@ impl<'a> Moves<'a> {
         if node_loss::is_marked_silent(&node) || node_loss::is_shut_down(&node) {
             return Ok(Some("the node does not answer".to_owned()));
         }
-        let can_send = node.status().declared_features.iter().any(|feature| feature == features::CLAIM_WORK);
+        let can_send = node.declares(features::CLAIM_WORK);
         Ok((!can_send).then(|| "the node's agent is too old to move data".to_owned()))
     }
 

@@ -204,7 +204,7 @@ impl Beginning<'_> {
             return Err(Setback::Fail(format!("persistentvolumeclaim {:?} is Lost: {way_out}", lost.name())));
         }
         cluster.check_node(&from).map_err(|it| Setback::Wait(format!("{}: wait for it, {way_out}", it.message())))?;
-        if state.is_some_and(|node| !node.status().declared_features.iter().any(|it| it == features::CLAIM_WORK)) {
+        if state.is_some_and(|node| !node.declares(features::CLAIM_WORK)) {
             return Err(Setback::Fail(format!("no node fits: the agent of node {from} is too old to send data")));
         }
         let place = Some(status.place(cluster).await);

@@ -16,7 +16,7 @@ pub fn supports_checks(view: &dyn ClusterView, node: &str) -> bool {
     let stored = view.get(Kind::Node, node);
     let node = stored.as_ref().and_then(|object| object.as_node());
 
-    node.is_some_and(|node| node.status().declared_features.iter().any(|feature| feature == STANDBY_CHECKS))
+    node.is_some_and(|node| node.declares(STANDBY_CHECKS))
 }
 
 /// Whether a claim needs no rounds as long as its data does not change.

@@ -67,9 +67,10 @@ pub fn why_no_failover(view: &dyn ClusterView, node: &Node, group: &Group) -> Op
 
 /// A pod of the group that would go on running if its node were cut off.
 fn pod_without_lease<'a>(node: &Node, group: &'a Group) -> Option<&'a Pod> {
-    let declares = |feature: &str| node.status().declared_features.iter().any(|it| it == feature);
     group.bound_pods().find(|pod| {
-        !node_loss::is_movable(pod) || !declares(DEADLINES) || declares(&node_loss::without_deadline(pod.uid()))
+        !node_loss::is_movable(pod)
+            || !node.declares(DEADLINES)
+            || node.declares(&node_loss::without_deadline(pod.uid()))
     })
 }
 

@@ -123,7 +123,7 @@ impl Search<'_> {
             return Err("it is not ready".to_owned());
         } else if node.spec().unschedulable {
             return Err("it is cordoned".to_owned());
-        } else if !node.status().declared_features.iter().any(|it| it == features::CLAIM_WORK) {
+        } else if !node.declares(features::CLAIM_WORK) {
             return Err("its agent is too old, and needs an upgrade".to_owned());
         }
         // Without a pod, data may stay where it is, as in a restore in place.

@@ -239,6 +239,6 @@ pub(super) fn node_obstacle(pod: &Pod, view: &dyn ClusterView) -> Option<Obstacl
     if node_loss::has_stale_status(pod) {
         return Some(Reason::NodeNotReady.because(format!("node {name} is back, and has not reported the pod yet")));
     }
-    let knows_helpers = node.status().declared_features.iter().any(|feature| feature == features::HELPERS);
+    let knows_helpers = node.declares(features::HELPERS);
     (!knows_helpers).then(|| Reason::NodeTooOld.because(format!("the agent of node {name} needs an upgrade")))
 }

@@ -125,9 +125,7 @@ fn gateway_of(node: &Node) -> Result<&NodeGateway, &str> {
     match node.status().gateway.as_deref() {
         Some(gateway) if !gateway.address.is_empty() => Ok(gateway),
         Some(gateway) if !gateway.problem.is_empty() => Err(&gateway.problem),
-        _ if node.status().declared_features.iter().any(|feature| feature == features::GATEWAY) => {
-            Err("it has not started yet")
-        }
+        _ if node.declares(features::GATEWAY) => Err("it has not started yet"),
         _ => Err("the agent is too old. Upgrade it"),
     }
 }

@@ -79,7 +79,7 @@ impl NodeFacts {
         Some(NodeFacts {
             agent: node.meta().annotations.get(AGENT).cloned(),
             is_silent: is_marked_silent(node),
-            lists_directories: node.status().declared_features.iter().any(|name| name == features::CLAIM_DIRECTORIES),
+            lists_directories: node.declares(features::CLAIM_DIRECTORIES),
         })
     }
 }

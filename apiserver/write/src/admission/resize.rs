@@ -34,8 +34,7 @@ fn check_features(old: &PodSpec, new: &PodSpec, node: &Node) -> Result<(), ApiEr
         (features::POD_LEVEL_RESIZE, old.resources != new.resources),
         (features::INIT_CONTAINER_RESIZE, changes_init_container),
     ];
-    let is_declared = |feature: &str| node.status().declared_features.iter().any(|declared| declared == feature);
-    let missing = needs.into_iter().filter(|(feature, is_needed)| *is_needed && !is_declared(feature));
+    let missing = needs.into_iter().filter(|(feature, is_needed)| *is_needed && !node.declares(feature));
     let missing: Vec<&str> = missing.map(|(feature, _)| feature).collect();
     if missing.is_empty() {
         return Ok(());

@@ -64,7 +64,7 @@ fn problem_of(pod: &Pod, store: &Stored) -> Option<String> {
         Some(node) if node.is_ready() && pod.status().start_time.is_none() => {
             Some(format!("is bound to the ready node {name}, which has not taken it up"))
         }
-        Some(node) if node.is_ready() && node.status().declared_features.iter().any(|it| it == features::HELPERS) => {
+        Some(node) if node.is_ready() && node.declares(features::HELPERS) => {
             pod.spec().helpers.iter().find_map(|helper| helper_problem(pod, helper, store.now_ms))
         }
         Some(_) => None,

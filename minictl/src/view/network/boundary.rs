@@ -54,7 +54,7 @@ fn routing_fault(node: &Node) -> Option<String> {
 }
 
 fn has_boundary(node: &Node) -> bool {
-    node.status().declared_features.iter().any(|name| name == features::NETWORK_BOUNDARY)
+    node.declares(features::NETWORK_BOUNDARY)
 }
 
 #[cfg(test)]
