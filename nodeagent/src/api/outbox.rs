@@ -13,6 +13,7 @@ use std::sync::Mutex;
 use std::time::Duration;
 
 use minipod_component_base::lock;
+use minipod_proto::conditions::ALL_RESTARTING;
 use minipod_proto::v1::{EventReport, NodeStatus, PodStatusAck, PodStatusReport, WakeRequest, agent_message};
 use tokio::sync::Notify;
 use tokio::time::{Instant, sleep_until};
@@ -53,6 +54,18 @@ struct Inner {
 struct PendingStatus {
     report: PodStatusReport,
     sent: bool,
+    /// An unsent earlier status which says that all containers restart. That state lasts only milliseconds, and
+    /// watchers wait for it, so it is sent before `report`.
+    restart: Option<Box<PodStatusReport>>,
+}
+
+impl PendingStatus {
+    fn into_unsent_restart(self) -> Option<Box<PodStatusReport>> {
+        let mut conditions = self.report.status.iter().flat_map(|status| &status.conditions);
+        let is_restart = conditions.any(|condition| condition.r#type == ALL_RESTARTING && condition.status == "True");
+
+        if is_restart && !self.sent { Some(Box::new(self.report)) } else { self.restart }
+    }
 }
 
 /// The API server's answer to a pod's status: stored or refused.
@@ -72,7 +85,9 @@ impl Outbox {
         let mut inner = lock(&self.inner);
         inner.sequence += 1;
         report.sequence = inner.sequence;
-        inner.statuses.insert(uid.clone(), PendingStatus { report, sent: false });
+
+        let restart = inner.statuses.remove(uid).and_then(PendingStatus::into_unsent_restart);
+        inner.statuses.insert(uid.clone(), PendingStatus { report, sent: false, restart });
         drop(inner);
         self.changed.notify_one();
     }
@@ -131,6 +146,8 @@ impl Outbox {
         lock(&self.inner).wakes.clear();
         for entry in lock(&self.inner).statuses.values_mut() {
             entry.sent = false;
+            // That restart may be long over, and would make a ready pod unready for a moment.
+            entry.restart = None;
         }
         self.changed.notify_one();
     }
@@ -145,6 +162,10 @@ impl Outbox {
         if let Some(entry) =
             inner.statuses.values_mut().filter(|entry| !entry.sent).min_by_key(|entry| entry.report.sequence)
         {
+            if let Some(restart) = entry.restart.take() {
+                return Some(agent_message::Message::PodStatus(*restart));
+            }
+
             entry.sent = true;
             return Some(agent_message::Message::PodStatus(entry.report.clone()));
         }
@@ -254,6 +275,27 @@ mod tests {
         outbox.rewind();
         assert_eq!(drain(&outbox), ["b Pending 2"]);
         assert_eq!(outbox.waiting(), 1);
+    }
+
+    #[test]
+    fn a_restart_of_all_containers_is_sent_unless_the_session_was_lost() {
+        let mut restarting = report("a", "Pending");
+        restarting.status.get_or_insert_default().conditions.push(minipod_proto::v1::PodCondition {
+            r#type: ALL_RESTARTING.into(),
+            status: "True".into(),
+            ..Default::default()
+        });
+
+        let outbox = Outbox::default();
+        outbox.report(&uid("a"), restarting.clone());
+        outbox.report(&uid("a"), report("a", "Pending"));
+        outbox.report(&uid("a"), report("a", "Running"));
+        assert_eq!(drain(&outbox), ["a Pending 1", "a Running 3"]);
+
+        outbox.report(&uid("a"), restarting);
+        outbox.report(&uid("a"), report("a", "Running"));
+        outbox.rewind();
+        assert_eq!(drain(&outbox), ["a Running 5"]);
     }
 
     #[test]
