@@ -316,6 +316,9 @@ impl Round<'_> {
                 continue;
             }
 
+            // The claim may have been deleted during an earlier transfer. This writes nothing, and fails then.
+            cluster.change_claims(std::slice::from_ref(member.claim), &[], |_, _| Ok(())).await?;
+
             let claim = &CopyName::of(member.claim);
             let work = Work::ReceiveSnapshot { claim: claim.clone(), snapshot, recorded: member.recorded.snapshot };
             let receiver = Agent::start(&cluster.tunnels, target, &work).await?;

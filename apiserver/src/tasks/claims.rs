@@ -120,7 +120,10 @@ async fn remove(registry: &Registry, tunnels: &Tunnels, claim: &PersistentVolume
     let decide = |stored: &Object| {
         let meta = stored.meta();
         let is_this = meta.uid == claim.uid() && meta.deletion_timestamp.is_some() && !is_held(meta);
-        Ok(if is_this { Verdict::Remove } else { Verdict::Keep })
+
+        // A copy that was recorded meanwhile is deleted in the next pass, which that write has queued.
+        let has_same_data = stored.as_claim().is_some_and(|stored| stored.data() == claim.data());
+        Ok(if is_this && has_same_data { Verdict::Remove } else { Verdict::Keep })
     };
     registry.modify_without_admission(Kind::PersistentVolumeClaim, &claim.key(), decide).await.map(drop)
 }

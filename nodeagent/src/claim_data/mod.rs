@@ -9,10 +9,12 @@
 //! | `standby.rs` | sends and receives snapshots, and promotes them |
 //! | `idle.rs` | checks, without writing, that a standby copy is still current |
 //! | `verify.rs` | reads a standby copy from the disk to find damage |
+//! | `deleted.rs` | remembers deleted claims, so that a late transfer creates no copy |
 //! | `pause.rs` | freezes the pods of claims for a limited time |
 //! | `backup.rs` | saves and restores |
 
 mod backup;
+mod deleted;
 mod idle;
 pub mod link;
 mod pause;
@@ -26,17 +28,21 @@ mod verify;
 use std::collections::HashSet;
 use std::path::PathBuf;
 use std::sync::{Arc, Condvar, Mutex, PoisonError};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
+use minipod_proto::claim_data::{Role, split_copy_id};
 use minipod_proto::claim_work::{CopyName, Report, Work};
+use minipod_proto::v1::ClaimRemoveRequest;
 use tonic::Status;
 
+use self::deleted::DeletedClaims;
 use self::idle::Confirmations;
 use self::link::Link;
 use self::places::Places;
 use crate::freezer::Freezer;
 use crate::paths::Paths;
 use crate::pod::state::PodStates;
+use crate::volumes::claims;
 
 /// A work waits this long for an earlier one on the same claim. A work whose server is gone ends within 9 s.
 const TURN_TIMEOUT: Duration = Duration::from_secs(12);
@@ -51,6 +57,7 @@ pub struct ClaimData {
     busy: Mutex<HashSet<String>>,
     freed: Condvar,
     confirmations: Confirmations,
+    deleted: DeletedClaims,
 }
 
 /// The right to change a claim's copies.
@@ -77,6 +84,7 @@ impl ClaimData {
             busy: Mutex::default(),
             freed: Condvar::new(),
             confirmations: Confirmations::default(),
+            deleted: DeletedClaims::default(),
         }
     }
 
@@ -91,15 +99,19 @@ impl ClaimData {
                 link.report(&Report::Inspected(places.inspect(&claims, Duration::from_millis(measure_ms))?))
             }
             Work::Send { claim } => transfer::send(places, &claim, link),
-            Work::Receive { claim } => self.in_partial_turn(&claim, || transfer::receive(places, &claim, link)),
+            Work::Receive { claim } => self.in_partial_turn(&claim, || {
+                self.check_not_deleted(&claim)?;
+                transfer::receive(places, &claim, link)
+            }),
             Work::Snapshot { claims, recorded } => {
                 let _turns = claims.iter().map(|claim| self.turn(claim)).collect::<Result<Vec<_>, _>>()?;
                 link.report(&Report::Snapshots(vec![standby::snapshot(places, &self.freezer, &claims, recorded)?]))
             }
             Work::SendSnapshot { claim, snapshot, bases } => standby::send(places, &claim, snapshot, &bases, link),
-            Work::ReceiveSnapshot { claim, snapshot, recorded } => {
-                self.in_turn(&claim, || standby::receive(places, &claim, snapshot, recorded, link))
-            }
+            Work::ReceiveSnapshot { claim, snapshot, recorded } => self.in_turn(&claim, || {
+                self.check_not_deleted(&claim)?;
+                standby::receive(places, &claim, snapshot, recorded, link)
+            }),
             Work::CompareSnapshot { claim, snapshot } => {
                 let is_unchanged = self.in_turn(&claim, || idle::compare(&places.existing(&claim)?, snapshot))?;
                 link.report(&Report::Compared { is_unchanged })
@@ -124,11 +136,18 @@ impl ClaimData {
             }
             Work::Restore { claim, snapshot, source, password } => {
                 let from = backup::Origin { snapshot, source, password };
-                self.in_partial_turn(&claim, || backup::restore(places, &claim, &from, link))
+                self.in_partial_turn(&claim, || {
+                    self.check_not_deleted(&claim)?;
+                    backup::restore(places, &claim, &from, link)
+                })
             }
             Work::ServeDirectory { path } => backup::serve_directory(path.as_ref(), link),
             Work::Retire { claim } => link.report(&sealed(self.in_turn(&claim, || places.retire(&claim))?)),
             Work::Remove { claim, role, present_epoch } => {
+                if present_epoch.is_none() && matches!(role, Role::Standby | Role::Partial) {
+                    self.deleted.insert(&claim.uid, Instant::now());
+                }
+
                 self.in_partial_turn(&claim, || self.in_turn(&claim, || places.remove(&claim, role, present_epoch)))
             }
             Work::Grow { claim } => self.in_turn(&claim, || standby::grow(places, &claim)),
@@ -137,6 +156,27 @@ impl ClaimData {
             }
             Work::ProvideImage(_) => Err(Status::invalid_argument("an image is no copy of a claim")),
         }
+    }
+
+    /// Removes the directory of a deleted claim. Waits for a running snapshot, which would create the disk again.
+    ///
+    /// # Errors
+    /// When the directory is still in use, or cannot be removed.
+    pub fn remove_deleted(&self, request: &ClaimRemoveRequest) -> Result<(), Status> {
+        let (uid, _) = split_copy_id(&request.uid);
+        let _turn = self.turn(&CopyName { name: request.name.clone(), uid: uid.to_owned(), ..CopyName::default() })?;
+
+        claims::remove(&self.places.paths, request)
+            .map_err(|error| Status::failed_precondition(crate::report::chain(&error)))
+    }
+
+    /// The caller has the claim's turn, so that a removal either is known here or waits for the transfer.
+    fn check_not_deleted(&self, claim: &CopyName) -> Result<(), Status> {
+        if self.deleted.contains(&claim.uid, Instant::now()) {
+            return Err(Status::unavailable(format!("claim {} has just been deleted", claim.name)));
+        }
+
+        Ok(())
     }
 
     fn in_turn<T>(&self, claim: &CopyName, work: impl FnOnce() -> Result<T, Status>) -> Result<T, Status> {

@@ -206,9 +206,8 @@ impl Streams {
     }
 
     async fn remove_claim(&self, request: ClaimRemoveRequest) -> Result<(), Status> {
-        let paths = self.host.paths.clone();
-        let removed = blocking(move || claims::remove(&paths, &request)).await?;
-        removed.map_err(|error| Status::failed_precondition(crate::report::chain(&error)))
+        let claim_data = Arc::clone(&self.claim_data);
+        blocking(move || claim_data.remove_deleted(&request)).await?
     }
 
     /// The pod's uid and its state. Waits until the agent knows the state.
