@@ -12,6 +12,7 @@ use minipod_proto::quantity::Quantity;
 use minipod_proto::v1::{Object, ObjectMeta, Secret};
 use minipod_proto::{Kind, names};
 
+use super::compat::is_about_password;
 use super::contents::{self, Contents};
 use super::passwords::{self, PasswordChange};
 use super::place::{self, DEFAULT_REGION, S3Login};
@@ -168,11 +169,6 @@ async fn save(
         (Err(_), Some(fallback)) => save_with(connection, options, &fallback).await,
         (outcome, _) => outcome,
     }
-}
-
-/// The API server has no status code of its own for a missing or wrong password.
-fn is_about_password(error: &CliError) -> bool {
-    error.to_string().contains("password")
 }
 
 /// Writes the objects and reads the place. If that fails, it undoes the writes.

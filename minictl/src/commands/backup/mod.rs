@@ -1,6 +1,7 @@
 //! `backup`: defines the places for backups, and creates, lists, checks, restores and deletes backups.
 
 mod care;
+mod compat;
 mod contents;
 mod create;
 mod destination;
