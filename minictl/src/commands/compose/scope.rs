@@ -149,9 +149,13 @@ impl<'a> ProjectScope<'a> {
 
     /// Fails if the plan would damage an orphan that stays.
     pub fn check_orphans_unharmed(&self, plan: &ComposePlan, choice: &ServiceChoice) -> Result<(), CliError> {
-        for orphan in self.stored.iter().filter(|object| self.is_kept_orphan(object)) {
-            for planned in choice.objects(plan) {
-                let Some((harm, alternative)) = self.harm(planned, orphan) else { continue };
+        let orphans: Vec<&Object> = self.stored.iter().filter(|object| self.is_kept_orphan(object)).collect();
+
+        for planned in choice.objects(plan) {
+            let old = find_same(self.stored, planned);
+
+            for orphan in &orphans {
+                let Some((harm, alternative)) = self.harm(planned, old, orphan) else { continue };
 
                 let service = service_of(orphan.meta()).unwrap_or_default();
                 return Err(CliError::failed(
@@ -168,9 +172,9 @@ impl<'a> ProjectScope<'a> {
         Ok(())
     }
 
-    /// What a planned object would do to an object of an orphan, and how to avoid that.
-    fn harm(&self, planned: &Object, orphan: &Object) -> Option<(&'static str, &'static str)> {
-        match find_same(self.stored, planned) {
+    /// What a planned object that replaces `old` would do to an object of an orphan, and how to avoid that.
+    fn harm(&self, planned: &Object, old: Option<&Object>, orphan: &Object) -> Option<(&'static str, &'static str)> {
+        match old {
             Some(old) if std::ptr::eq(old, orphan) => Some(("would replace an object of", "choose another name")),
             Some(old) if isolates(old, orphan) && !isolates(planned, orphan) => {
                 Some(("would no longer isolate", "declare the network in the same way in all files"))
