@@ -12,6 +12,7 @@ mod autoscalers;
 mod built_in;
 mod failed_releases;
 mod leader;
+mod orphaning;
 mod perform;
 mod queue;
 mod queue_metrics;
@@ -69,6 +70,7 @@ pub struct Controllers {
     /// The brakes that know of writes without effect. A running task takes its brake out.
     brakes: Mutex<HashMap<ControllerTask, Brake>>,
     wake_checks: wake_checks::WakeChecks,
+    running: orphaning::RunningTasks,
 }
 
 impl Controllers {
@@ -96,6 +98,7 @@ impl Controllers {
             releases: sidecars::Releases::default(),
             brakes: Mutex::default(),
             wake_checks: wake_checks::WakeChecks::default(),
+            running: orphaning::RunningTasks::default(),
         })
     }
 
@@ -187,7 +190,8 @@ impl Controllers {
             ControllerTask::Control(Kind::HorizontalPodAutoscaler, key) => {
                 Box::pin(self.plan_autoscaler(key, refusal)).await
             }
-            _ => minipod_controllers::plan(task, &self.context(refusal)),
+            ControllerTask::Control(..) => minipod_controllers::plan(task, &self.context(refusal)),
+            ControllerTask::Collect(kind, key) => self.plan_collection(task, *kind, key),
         };
         // The garbage collector needs no brake: it only removes things, and no mutating webhook can undo that.
         if let ControllerTask::Control(kind, key) = task
@@ -272,6 +276,7 @@ impl Controller for Controllers {
     }
 
     async fn reconcile(&self, task: &ControllerTask, refusal: Option<String>) -> Result<TaskOutcome, ApiError> {
+        let _running = self.running.start(task);
         Ok(self.step(task, refusal).await)
     }
 }

@@ -1,11 +1,13 @@
 //! Tests of updates and deletions in the forms that Kubernetes' client libraries send.
 
+use std::time::Duration;
+
 use minipod_client::DeleteOptions;
 use minipod_proto::{Kind, v1::Document};
 use serde_json::{Value as Json, json};
 
 use super::{kubernetes::User, object, policies::expect, refused, webhooks::Reviews, yaml};
-use crate::identity::Secure;
+use crate::{identity::Secure, support::eventually};
 
 const PODS: &str = "/api/v1/namespaces/default/pods";
 const MAPS: &str = "/api/v1/namespaces/default/configmaps";
@@ -189,4 +191,43 @@ async fn a_field_without_effect_gets_a_warning_even_if_the_server_drops_it() {
         let warning = format!("{:?}", answer.headers().get("warning"));
         assert_eq!(warning.contains("maxUnavailable has no effect"), is_warned, "{warning}");
     }
+}
+
+/// The deletion comes while the controller adopts the claim. Kubernetes has this race, see
+/// <https://github.com/kubernetes/kubernetes/issues/131284>.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_claim_survives_an_orphaning_deletion_during_its_adoption() {
+    const SETS: &str = "/apis/apps/v1/namespaces/default/statefulsets";
+    const CLAIM: &str = "/api/v1/namespaces/default/persistentvolumeclaims/data-db-0";
+    const SET: &str = "{metadata: {name: db}, spec: {selector: {matchLabels: {app: db}}, \
+        persistentVolumeClaimRetentionPolicy: {whenDeleted: Delete}, \
+        template: {metadata: {labels: {app: db}}, spec: {containers: [{name: db, image: x}]}}, \
+        volumeClaimTemplates: [{metadata: {name: data}, \
+        spec: {accessModes: [ReadWriteOnce], resources: {requests: {storage: 1Mi}}}}]}}";
+    /// Enough for the garbage collector to finish a deletion that nothing holds up.
+    const COLLECTOR_TIME: Duration = Duration::from_millis(300);
+
+    let secure = Secure::start().await;
+    let admin = User::with_role(&secure, "cluster-admin", "").await;
+    let set = format!("{SETS}/db");
+    admin.expect(&format!("POST {SETS}"), SET, 201).await;
+    admin.until_shown(&format!("{PODS}/db-0"), "ownerReferences").await;
+    admin.expect(&format!("DELETE {set}"), "{propagationPolicy: Orphan}", 200).await;
+    admin.until_shown(&set, "NotFound").await;
+
+    let reviews = Reviews::default();
+    reviews.add_webhook(&secure, "a", ["UPDATE", "", "persistentvolumeclaims"], None).await;
+    let held_responses = reviews.response_lock.lock().await;
+    admin.expect(&format!("POST {SETS}"), SET, 201).await;
+    eventually("the adoption reaches the webhook", || async { reviews.take().pop().ok_or("no review".to_owned()) })
+        .await;
+
+    admin.expect(&format!("DELETE {set}"), "{propagationPolicy: Orphan}", 200).await;
+    tokio::time::sleep(COLLECTOR_TIME).await;
+    drop(held_responses);
+    admin.until_shown(&set, "NotFound").await;
+    tokio::time::sleep(COLLECTOR_TIME).await;
+
+    let metadata = admin.expect(&format!("GET {CLAIM}"), "{}", 200).await["metadata"].take();
+    assert!(metadata["ownerReferences"].is_null() && metadata["deletionTimestamp"].is_null(), "{metadata}");
 }

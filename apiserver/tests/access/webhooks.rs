@@ -26,11 +26,15 @@ use crate::identity::Secure;
 
 /// The reviews that the webhooks of a test have got, each with the name of its webhook in the member `webhook`.
 #[derive(Clone, Default)]
-pub struct Reviews(Arc<Mutex<Vec<Json>>>);
+pub struct Reviews {
+    received: Arc<Mutex<Vec<Json>>>,
+    /// The webhooks do not respond while a test holds this lock.
+    pub response_lock: Arc<tokio::sync::Mutex<()>>,
+}
 
 impl Reviews {
     pub fn take(&self) -> Vec<Json> {
-        std::mem::take(&mut self.0.lock().expect("the reviews"))
+        std::mem::take(&mut self.received.lock().expect("the reviews"))
     }
 
     /// Starts and registers a webhook that allows everything. With a `patch` it is a mutating one. `rule` has the
@@ -72,7 +76,9 @@ impl Reviews {
             let mut review = serde_json::from_slice::<Json>(&body).expect("JSON")["request"].take();
             let body = json!({"response": {"uid": review["uid"], "allowed": true, "patch": patch}}).to_string();
             review["webhook"] = name.into();
-            self.0.lock().expect("the reviews").push(review);
+            self.received.lock().expect("the reviews").push(review);
+            drop(self.response_lock.lock().await);
+
             let answer = format!("HTTP/1.1 200 OK\r\ncontent-length: {}\r\n\r\n{body}", body.len());
             stream.write_all(answer.as_bytes()).await.expect("written");
             stream.flush().await.expect("sent");
