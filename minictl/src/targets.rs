@@ -130,7 +130,13 @@ impl ChosenObject {
 
 /// Checks that the user has either named objects or selected them (with a selector or `--all`), but not both.
 pub fn check_choice(plural: &str, names: &[String], select: &SelectArgs, all: bool) -> Result<(), CliError> {
-    match (names.is_empty(), all || !select.selector.is_empty() || !select.field_selector.is_empty()) {
+    // A blank selector, as from unset shell variables, would match every object.
+    let has_selector = [&select.selector, &select.field_selector]
+        .into_iter()
+        .flat_map(|selector| selector.split(','))
+        .any(|term| !term.trim().is_empty());
+
+    match (names.is_empty(), all || has_selector) {
         (true, false) => Err(CliError::usage(
             format!("which {plural}? a name is missing"),
             "name them, or select with -l SELECTOR, or say --all",

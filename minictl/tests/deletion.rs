@@ -50,6 +50,85 @@ async fn delete_spares_similar_names_kinds_and_namespaces() {
 }
 
 #[tokio::test]
+async fn delete_spares_what_no_selector_has_chosen() {
+    let fake = fake().await;
+    let mut manifests = tempfile::NamedTempFile::new().expect("a file");
+    for name in ["db", "db-cache"] {
+        put(&fake, Kind::Secret, &format!("default/{name}"), "");
+        let metadata = format!("{{name: {name}, labels: {{app: {name}}}}}");
+        writeln!(manifests, "---\n{{apiVersion: v1, kind: Secret, metadata: {metadata}}}").expect("written");
+    }
+    let from_file = format!("--filename={}", manifests.path().display());
+
+    for (source, selection, code, surviving) in [
+        ("secrets", "--selector=", 2, [true, true]),
+        ("secrets", "--selector= ", 2, [true, true]),
+        ("secrets", "--field-selector= ", 2, [true, true]),
+        ("secrets", "--field-selector=,", 2, [true, true]),
+        (from_file.as_str(), "--field-selector=metadata.name=db-cache", 2, [true, true]),
+        (from_file.as_str(), "--selector=app in (", 2, [true, true]),
+        (from_file.as_str(), "--selector=app=other", 0, [true, true]),
+        (from_file.as_str(), "--selector=app=db-cache", 0, [true, false]),
+    ] {
+        let result = minictl(&fake, &["delete", source, selection]).await;
+
+        let stored = ["default/db", "default/db-cache"].map(|key| fake.stored(Kind::Secret, key).is_some());
+        assert_eq!(stored, surviving, "{selection}");
+        assert_eq!(result.code, Some(code), "{selection}: {}", result.stderr);
+    }
+}
+
+#[tokio::test]
+async fn a_replacement_spares_similar_names_and_namespaces() {
+    let mut manifest = tempfile::NamedTempFile::new().expect("a file");
+    let spec = "spec: {containers: [{name: main, image: x}]}";
+    writeln!(manifest, "{{apiVersion: v1, kind: Pod, metadata: {{name: db}}, {spec}}}").expect("written");
+    let path = manifest.path().to_str().expect("UTF-8");
+
+    for words in [
+        ["replace", "--force", "--grace-period=0", "-f", path],
+        ["debug", "db", "--copy-to=copy", "--image=x", "--replace"],
+    ] {
+        let fake = fake().await;
+        let keys = ["default/db", "default/db-2", "default-2/db"];
+        for key in keys {
+            put(&fake, Kind::Pod, key, spec);
+        }
+        let before = keys.map(|key| fake.stored(Kind::Pod, key));
+
+        ok(&minictl(&fake, &words).await);
+
+        let after = keys.map(|key| fake.stored(Kind::Pod, key));
+        assert_ne!(after[0], before[0], "{words:?}");
+        assert_eq!(after[1..], before[1..], "{words:?}");
+    }
+}
+
+#[tokio::test]
+async fn auth_reconcile_replaces_only_the_binding_whose_role_has_changed() {
+    let fake = fake().await;
+    let view = "roleRef: {apiGroup: rbac.authorization.k8s.io, kind: ClusterRole, name: view}";
+    let subjects = "subjects: [{apiGroup: rbac.authorization.k8s.io, kind: User, name: ann}]";
+    let keys = ["default/team", "default/team-2", "default-2/team"];
+    for key in keys {
+        put(&fake, Kind::RoleBinding, key, &format!("{view}, {subjects}"));
+    }
+    let before = keys.map(|key| fake.stored(Kind::RoleBinding, key));
+
+    let mut manifests = tempfile::NamedTempFile::new().expect("a file");
+    let kind = "apiVersion: rbac.authorization.k8s.io/v1, kind: RoleBinding";
+    for (name, role) in [("team", view.replace("view", "edit")), ("team-2", view.to_owned())] {
+        writeln!(manifests, "---\n{{{kind}, metadata: {{name: {name}}}, {role}}}").expect("written");
+    }
+
+    ok(&minictl(&fake, &["auth", "reconcile", "-f", manifests.path().to_str().expect("UTF-8")]).await);
+
+    let after = keys.map(|key| fake.stored(Kind::RoleBinding, key));
+    assert_eq!(after[0].as_ref().expect("the new binding").to_json()["roleRef"]["name"], "edit");
+    assert_eq!(after[1..], before[1..]);
+}
+
+#[tokio::test]
 async fn run_rm_spares_a_new_pod_of_the_same_name() {
     let fake = fake().await;
     fake.log("default/job/job", "");
@@ -122,6 +201,21 @@ async fn alarms_remove_spares_a_secret_with_other_keys() {
     assert_eq!(ok(&removed), format!("alarmtarget/phone deleted; the Secret {ALARM_SECRET} stays\n"));
     let secret = Secret::try_from(fake.stored(Kind::Secret, ALARM_SECRET).expect("it stays")).expect("a Secret");
     assert_eq!(&secret.data["password"][..], b"x");
+}
+
+#[tokio::test]
+async fn alarms_remove_spares_a_shared_secret() {
+    let fake = fake().await;
+    put(&fake, Kind::Secret, ALARM_SECRET, "data: {url: eA==}");
+    for name in ["phone", "phone-2"] {
+        put(&fake, Kind::AlarmTarget, name, "spec: {format: Slack, secretName: alarm-phone}");
+    }
+
+    ok(&minictl(&fake, &["alarms", "remove", "phone"]).await);
+
+    assert!(fake.stored(Kind::AlarmTarget, "phone").is_none());
+    assert!(fake.stored(Kind::AlarmTarget, "phone-2").is_some());
+    assert!(fake.stored(Kind::Secret, ALARM_SECRET).is_some());
 }
 
 #[tokio::test]

@@ -6,6 +6,7 @@ use std::time::{Duration, Instant};
 use clap::{ArgAction, Args, ValueEnum};
 use minipod_client::{DeleteOptions, HttpRequest};
 use minipod_proto::Kind;
+use minipod_proto::selector::LabelSelector;
 use minipod_proto::v1::{Document, Node, Object, ObjectMeta};
 
 use crate::args::{dry_run, dry_run_note, duration_or_unlimited};
@@ -27,7 +28,7 @@ pub struct DeleteArgs {
     pub targets: Vec<String>,
     #[command(flatten)]
     pub select: SelectArgs,
-    /// The objects of a manifest, a directory of manifests or - (standard input).
+    /// The objects of a manifest, a directory of manifests or - (standard input). -l selects among them.
     #[arg(short, long = "filename", value_name = "FILE", conflicts_with = "targets")]
     pub files: Vec<String>,
     /// Directories in directories too.
@@ -151,7 +152,7 @@ fn grace_seconds(options: &DeleteArgs) -> Result<Option<i64>, CliError> {
 /// built-in kinds, and the second list has the custom resources.
 async fn choose(connection: &Connection, options: &DeleteArgs) -> Result<(Vec<ChosenObject>, Vec<Object>), CliError> {
     if !options.files.is_empty() {
-        let objects = manifests::read_with_custom(connection, &options.files, options.recursive)?;
+        let objects = select_from_manifests(connection, options)?;
         let (known, custom): (Vec<_>, _) = objects.into_iter().partition(|object| object.kind_of().is_some());
         return Ok((known.into_iter().filter_map(ChosenObject::of).collect(), custom));
     }
@@ -179,6 +180,24 @@ async fn choose(connection: &Connection, options: &DeleteArgs) -> Result<(Vec<Ch
         print_stderr!("nothing is selected");
     }
     Ok(chosen)
+}
+
+/// As in kubectl, a label selector applies to the labels in the manifests.
+fn select_from_manifests(connection: &Connection, options: &DeleteArgs) -> Result<Vec<Object>, CliError> {
+    if !options.select.field_selector.is_empty() {
+        return Err(CliError::usage("--field-selector does not apply to manifests", "select with -l, or name a kind"));
+    }
+
+    let selector = LabelSelector::parse(&options.select.selector)
+        .map_err(|error| CliError::usage(error.to_string(), "write a selector such as app=web,tier!=db"))?;
+
+    let mut objects = manifests::read_with_custom(connection, &options.files, options.recursive)?;
+    objects.retain(|object| selector.matches(&object.meta().labels));
+    if objects.is_empty() {
+        print_stderr!("nothing is selected");
+    }
+
+    Ok(objects)
 }
 
 /// Deletes an object of a built-in kind. Returns the object if it is not gone yet.
