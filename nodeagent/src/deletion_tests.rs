@@ -62,6 +62,8 @@ fn logs_of_other_programs_are_not_taken_for_those_of_pods() {
     let dir = tempfile::tempdir().expect("a directory");
     let paths = Paths::new(dir.path(), dir.path());
     create_files(&paths.logs(), &["shop_web_u1/app/0.log", "nginx/access.log", "old_nginx/a.log", "ssl_access_log"]);
+    create_files(&paths.logs(), &["shop_web_u1/.pod", "shop_web_u1/app/0.log.1"]);
+    create_files(&paths.logs(), &["old_nginx_logs/access.log", "web_logs_2026/shop/2026-01-01.log"]);
 
     let expected: [(Uid, PathBuf); 1] = [(Uid("u1".into()), paths.logs().join("shop_web_u1"))];
     assert_eq!(pod_log_dirs(&paths), expected);

@@ -128,7 +128,27 @@ pub fn remove_strays(host: &PodHost, pods: &Pods) {
 pub(crate) fn pod_log_dirs(paths: &Paths) -> Vec<(Uid, PathBuf)> {
     let entries = std::fs::read_dir(paths.logs()).into_iter().flatten().flatten();
     let dirs = entries.filter(|entry| entry.file_type().is_ok_and(|kind| kind.is_dir()));
-    dirs.filter_map(|dir| Some((uid_of_log_dir(dir.file_name().to_str()?)?, dir.path()))).collect()
+    dirs.filter_map(|dir| Some((uid_of_log_dir(dir.file_name().to_str()?)?, dir.path())))
+        .filter(|(_, dir)| has_only_container_logs(dir))
+        .collect()
+}
+
+/// Whether all files have the form `CONTAINER/ATTEMPT.*`. A name such as `old_nginx_logs` proves nothing by itself.
+fn has_only_container_logs(dir: &Path) -> bool {
+    visible_entries(dir)
+        .iter()
+        .all(|container| container.is_dir() && visible_entries(container).iter().all(|file| is_file_of_attempt(file)))
+}
+
+fn is_file_of_attempt(file: &Path) -> bool {
+    let name = file.file_name().unwrap_or_default().to_string_lossy();
+    name.split_once('.').is_some_and(|(attempt, _)| attempt.parse::<u32>().is_ok())
+}
+
+/// Omits hidden files, such as the agent's record of the pod.
+fn visible_entries(dir: &Path) -> Vec<PathBuf> {
+    let entries = std::fs::read_dir(dir).into_iter().flatten().flatten();
+    entries.filter(|entry| !entry.file_name().to_string_lossy().starts_with('.')).map(|entry| entry.path()).collect()
 }
 
 fn uid_of_log_dir(name: &str) -> Option<Uid> {
