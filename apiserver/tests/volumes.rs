@@ -236,8 +236,17 @@ async fn an_ephemeral_volume_gets_only_a_claim_of_its_own() {
     add(server, "Pod", "named", &spec("nodeName: b")).await;
     until_bound(server, "named-tmp").await;
     assert_eq!(read(server, "named-tmp").await.expect("there").node(), Some("b"));
+
+    // This pod only has the name that the owner of `other-tmp` would have.
+    add(server, "Pod", "other", &spec("")).await;
+    remove_pod(server, "other").await;
     remove_pod(server, "web").await;
     until(server, 1, CLAIM, "deletionTimestamp").await;
+
+    for look_alike in ["other-tmp", "named-tmp"] {
+        let claim = read(server, look_alike).await.expect("it stays");
+        assert!(claim.meta().deletion_timestamp.is_none(), "{look_alike}");
+    }
 }
 
 #[tokio::test(flavor = "multi_thread")]

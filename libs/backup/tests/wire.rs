@@ -195,6 +195,7 @@ fn a_full_disk_loses_its_leftovers_and_still_takes_an_index() {
     storage.write_with_reserve(&pack(3), vec![vec![1; 32 << 10].into()]).unwrap();
     storage.remove(&pack(1)).unwrap();
     write_bytes(&storage, &pack(2), 512 << 10).unwrap();
+    assert!(root.join(".tmpOTHERS").exists(), "it is outside of the repositories");
     shell.wait().unwrap();
 }
 

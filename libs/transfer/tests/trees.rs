@@ -114,6 +114,7 @@ fn names_are_those_of_cp() {
     fs::create_dir_all(at("tree/sub")).expect("make");
     fs::create_dir(at("there")).expect("make");
     let copy = |from: &str, to: &str, name: &str| unpacked((&at(to), name), ALL, packed(&at(from)).expect("packed"));
+    fs::write(at("there/file.old"), "similar").expect("write");
     copy("file", "new", "file").expect("a new name");
     copy("file", "there", "file").expect("into a directory");
     copy("file", "there/", "file").expect("the same");
@@ -140,6 +141,9 @@ fn names_are_those_of_cp() {
         in_the_way.contains("directory") && in_the_way.contains(&*at("there/tree").to_string_lossy()),
         "{in_the_way}"
     );
+    assert!(at("there/tree/sub").is_dir());
+    assert_eq!(fs::read(at("there/file.old")).expect("it stays"), b"similar");
+
     assert!(matches!(packed(Path::new("/proc/1")), Err(TransferError::Pseudo { .. })));
     assert!(matches!(packed(Path::new("/dev/null")), Err(TransferError::Kind { .. })));
     assert!(matches!(unpacked((Path::new("/proc/self"), "x"), ALL, []), Err(TransferError::Pseudo { .. })));
