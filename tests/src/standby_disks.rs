@@ -14,6 +14,7 @@ use crate::cluster::text;
 const WRITTEN_SECTORS: usize = 6;
 const FLUSHES: usize = 15;
 const SECTOR_BYTES: u64 = 512;
+const BLOCK_BYTES: usize = 4096;
 
 /// What a block device has been asked to write.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -40,14 +41,26 @@ pub fn device_writes(file: &Path) -> DeviceWrites {
     DeviceWrites { bytes: counters[WRITTEN_SECTORS] * SECTOR_BYTES, flushes: counters[FLUSHES] }
 }
 
-/// Overwrites a byte of the first occurrence of `content` in a disk's file.
-pub fn damage(file: &Path, content: &str) {
-    let found = Command::new("grep").env("LC_ALL", "C").args(["-Fabom1", content]).arg(file).output().expect("grep");
-    let found = text(&found.stdout);
-    let (offset, _) = found.split_once(':').expect("the disk has the content");
+/// Damages a file that `yes LINE` has written, by changing a byte in each disk block that equals its first block.
+///
+/// A shorter match would not do. If the kernel does not zero new pages, btrfs writes fragments of recently freed memory
+/// into its metadata, and changing such a fragment damages no data.
+pub fn damage(file: &Path, line: &str) {
+    let wanted: Vec<u8> = format!("{line}\n").bytes().cycle().take(BLOCK_BYTES).collect();
+    let disk = fs::File::options().read(true).write(true).open(file).expect("opened");
 
-    let disk = fs::File::options().write(true).open(file).expect("opened");
-    disk.write_all_at(b"?", offset.parse().expect("a number")).expect("written");
+    let mut block = vec![0; BLOCK_BYTES];
+    let mut offset = 0;
+    let mut damaged_blocks = 0;
+    while disk.read_exact_at(&mut block, offset).is_ok() {
+        if block == wanted {
+            disk.write_all_at(b"?", offset).expect("written");
+            damaged_blocks += 1;
+        }
+        offset += BLOCK_BYTES as u64;
+    }
+
+    assert_ne!(damaged_blocks, 0, "{} has no block of {line}", file.display());
 }
 
 /// Causes a round for a volume that may be idle, by changing only the ctime of its directory.

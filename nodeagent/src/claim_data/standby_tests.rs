@@ -10,6 +10,9 @@ use std::sync::atomic::AtomicBool;
 use super::{idle, standby, verify};
 use crate::volumes::disk::{Disk, run};
 
+const BLOCK_BYTES: usize = 4096;
+const SUPERBLOCK_MAGIC_OFFSET: u64 = 0x1_0040;
+
 /// A volume on a disk of its own, which is deleted even if the test fails.
 struct Volume {
     disk: Disk,
@@ -48,14 +51,26 @@ impl Volume {
         verify::is_intact(&self.disk, &AtomicBool::new(false)).expect("verified")
     }
 
-    /// Overwrites a byte of the first occurrence of `text` in the disk's file.
-    fn damage(&self, text: &str) {
-        let mut grep = Command::new("grep");
-        let found = run(grep.env("LC_ALL", "C").args(["-Fabom1", text]).arg(self.disk.file())).expect("found");
-        let (offset, _) = found.split_once(':').expect("an offset");
+    /// The offset of the first block that `yes LINE` has filled. Metadata can contain shorter runs, from freed memory.
+    fn find_block(&self, line: &str) -> u64 {
+        let wanted: Vec<u8> = format!("{line}\n").bytes().cycle().take(BLOCK_BYTES).collect();
+        let file = fs::File::open(self.disk.file()).expect("opened");
 
+        let mut block = vec![0; BLOCK_BYTES];
+        let mut offset = 0;
+        loop {
+            file.read_exact_at(&mut block, offset).expect("the disk has such a block");
+            if block == wanted {
+                return offset;
+            }
+            offset += BLOCK_BYTES as u64;
+        }
+    }
+
+    /// Overwrites one byte of the disk's file.
+    fn damage(&self, offset: u64) {
         let file = fs::File::options().write(true).open(self.disk.file()).expect("opened");
-        file.write_all_at(b"?", offset.parse().expect("a number")).expect("written");
+        file.write_all_at(b"?", offset).expect("written");
     }
 }
 
@@ -143,7 +158,7 @@ fn damage_is_found_although_the_page_cache_has_good_data() {
     volume.shell("yes PRECIOUS | head -c 200000 >file; sync -f .");
     assert!(volume.is_intact());
 
-    node_disk.damage("PRECIOUS");
+    node_disk.damage(node_disk.find_block("PRECIOUS"));
     assert!(!volume.is_intact());
 }
 
@@ -159,7 +174,7 @@ fn the_copy_of_a_file_without_checksums_has_checksums() {
     copy.shell(&format!("btrfs send '{}' | btrfs receive .; sync -f .", snapshot.display()));
     assert!(copy.is_intact());
 
-    copy.damage("PRECIOUS");
+    copy.damage(copy.find_block("PRECIOUS"));
     assert!(!copy.is_intact());
 }
 
@@ -171,7 +186,6 @@ fn a_disk_that_is_not_mounted_counts_as_damaged_only_if_it_is() {
     fs::create_dir(&volume.disk.top).expect("created");
     assert!(verify::is_intact(&volume.disk, &AtomicBool::new(false)).is_err());
 
-    // This is the magic number in the superblock.
-    volume.damage("_BHRfS_M");
+    volume.damage(SUPERBLOCK_MAGIC_OFFSET);
     assert!(!volume.is_intact());
 }
