@@ -1,6 +1,7 @@
 //! Commands that delete or overwrite objects must spare those that only resemble their own.
 
 use std::io::Write as _;
+use std::os::unix::fs::FileTypeExt as _;
 use std::process::Stdio;
 use std::time::{Duration, Instant};
 
@@ -241,4 +242,20 @@ async fn a_failed_destination_spares_one_created_meanwhile() {
     assert!(refused.stderr.contains("is not saved"), "{}", refused.stderr);
     assert!(fake.stored(Kind::BackupDestination, "new").is_some());
     assert_eq!(fake.calls("delete"), 0, "the Secret with the password must stay too");
+}
+
+#[tokio::test]
+async fn a_snapshot_does_not_replace_a_special_file() {
+    let fake = fake().await;
+    let dir = tempfile::tempdir().expect("a directory");
+    let pipe = format!("{}/pipe", dir.path().display());
+    assert!(std::process::Command::new("mkfifo").arg(&pipe).status().expect("mkfifo runs").success());
+
+    let fetch = ["backup", "fetch", &pipe, "--directory=backups", "--password-file=password"];
+    for arguments in [&["store", "snapshot", &pipe][..], &fetch] {
+        let refused = minictl(&fake, arguments).await;
+
+        assert!(refused.stderr.contains("pipe is not a regular file"), "{}", refused.stderr);
+        assert!(std::fs::metadata(&pipe).expect("the pipe").file_type().is_fifo());
+    }
 }

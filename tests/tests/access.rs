@@ -194,6 +194,12 @@ async fn ports_terminals_and_logs_of_a_pod() {
     let described = ran(&["describe", "pod", "web"]);
     assert!(described.contains("Debug containers") && described.contains("look"), "{described}");
 
+    // A pipe gets the archive, and is not replaced by a file.
+    let pipe = at("stdout");
+    std::os::unix::fs::symlink("/proc/self/fd/1", &pipe).expect("linked");
+    assert!(ran(&["image", "save", "minipod.local/busybox", "-o", &pipe]).contains("oci-layout"));
+    assert!(std::path::Path::new(&pipe).is_symlink());
+
     // Save an image from the cluster to a file, remove it, and load it again.
     let archive = at("image.tar");
     ran(&["image", "save", "minipod.local/toolbox", "minipod.local/busybox", "-o", &archive]);

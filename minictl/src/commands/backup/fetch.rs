@@ -16,6 +16,7 @@ use super::place::{self, DEFAULT_REGION};
 use super::repository::LATEST;
 use crate::console::{print_escaped, print_note, print_stderr, print_warning};
 use crate::error::CliError;
+use crate::files;
 
 const CREATE: &str = "minictl backup create --cluster";
 /// Earlier releases have only these words in `left_out` for a claim whose data was gone.
@@ -86,6 +87,8 @@ fn is_complete(backup: &Manifest) -> bool {
 }
 
 pub async fn run(options: &FetchArgs) -> Result<(), CliError> {
+    files::refuse_special(&options.file)?;
+
     options.source.refuse_namespace_backups().await?;
 
     let choice = StoreChoice::of(&options.backup, StoreChoice::NewestComplete);

@@ -11,6 +11,7 @@ use tokio::io::AsyncWriteExt;
 
 use crate::connection::Connection;
 use crate::error::CliError;
+use crate::files;
 
 #[derive(Debug, Args)]
 pub struct SaveArgs {
@@ -39,6 +40,12 @@ pub async fn run(connection: &Connection, options: &SaveArgs) -> Result<(), CliE
         let stdout = io::stdout().as_fd().try_clone_to_owned().map_err(CliError::file("write", path))?;
         return receive(archive, File::from_std(stdout.into()), path).await;
     }
+
+    if files::is_special(output) {
+        let stream = File::create(output).await.map_err(CliError::file("write", output))?;
+        return receive(archive, stream, output).await;
+    }
+
     let dir = output.parent().filter(|dir| !dir.as_os_str().is_empty()).unwrap_or(Path::new("."));
     let name = output.file_name().unwrap_or_default().to_string_lossy();
     let part = dir.join(format!(".{name}.{}.part", std::process::id()));
