@@ -113,6 +113,7 @@ fn upgrade(page: &Page, one: &Machine, two: &Machine) {
         assert_ne!(machine.run(agent), *old_agent, "the new agent runs");
     }
     one.until("minictl exec stayer -- sleep 0");
+    page.run(one, "minictl store status");
     assert!(page.run(one, "minictl version").contains("node two: v"));
     page.run(two, "systemctl restart minipod-nodeagent");
     two.run("systemctl stop minipod-nodeagent; systemctl start minipod-nodeagent");
