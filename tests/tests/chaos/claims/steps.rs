@@ -40,6 +40,11 @@ impl Stops {
         run.servers.clone().into_iter().find(|server| Some(run.daemon(server).pid()) == pid).expect("a leader")
     }
 
+    /// Takes all points but the first, so that they can be released later.
+    pub fn split_off_others(&mut self) -> Stops {
+        Stops(self.0.split_off(1))
+    }
+
     pub fn release(self, run: &Run) {
         self.0.iter().for_each(|point| std::fs::remove_file(run.steps_dir.path().join(point)).expect("removed"));
     }
