@@ -151,7 +151,7 @@ pub fn own_server(login: &Path) -> Result<Client, CliError> {
     Ok(first.unwrap_or(all))
 }
 
-/// As [`client_of`], for the API servers at `addresses`, `HOST:PORT` each, if there are any.
+/// A client with the kubeconfig `login`. If there are `addresses`, `HOST:PORT` each, they replace its API servers.
 pub fn client_at(login: &Path, addresses: &[String]) -> Result<Client, CliError> {
     let urls: Vec<String> = addresses.iter().map(|address| format!("https://{address}")).collect();
     let args = ConnectionArgs {
