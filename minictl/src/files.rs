@@ -1,33 +1,12 @@
-//! Writes private files, and checks the output files that users name.
+//! Writes files that only their owner may read.
 
 use std::path::Path;
 
 use minipod_fs::replace::{Fsync, ReadableBy, replace};
 use minipod_fs::{FileError, file_error};
 
-use crate::error::CliError;
-
 /// An existing file is replaced only when the new one is complete.
 pub fn write_private(path: &Path, content: &[u8]) -> Result<(), FileError> {
     replace(path, &path.with_added_extension("part"), content, ReadableBy::Owner, Fsync::Content)
         .map_err(file_error("write", path))
-}
-
-/// Whether `path` exists and must not be replaced by a rename, such as a device, a pipe or the link `/dev/stdout`.
-pub fn is_special(path: &Path) -> bool {
-    let is_device_link = path.starts_with("/dev") && path.is_symlink();
-
-    is_device_link || path.metadata().is_ok_and(|metadata| !metadata.is_file())
-}
-
-/// For commands that read their output file again, or write a second file beside it.
-pub fn refuse_special(path: &Path) -> Result<(), CliError> {
-    if is_special(path) {
-        return Err(CliError::failed(
-            format!("{} is not a regular file", path.display()),
-            "name a new or regular file",
-        ));
-    }
-
-    Ok(())
 }

@@ -57,6 +57,7 @@ mod manifests;
 mod members;
 mod objects;
 mod operations;
+mod output_file;
 mod pod_choice;
 mod releases;
 mod resources;

@@ -16,7 +16,7 @@ use super::place::{self, DEFAULT_REGION};
 use super::repository::LATEST;
 use crate::console::{print_escaped, print_note, print_stderr, print_warning};
 use crate::error::CliError;
-use crate::files;
+use crate::output_file;
 
 const CREATE: &str = "minictl backup create --cluster";
 /// Earlier releases have only these words in `left_out` for a claim whose data was gone.
@@ -87,7 +87,7 @@ fn is_complete(backup: &Manifest) -> bool {
 }
 
 pub async fn run(options: &FetchArgs) -> Result<(), CliError> {
-    files::refuse_special(&options.file)?;
+    output_file::refuse_special(&options.file)?;
 
     options.source.refuse_namespace_backups().await?;
 

@@ -11,7 +11,7 @@ use tokio::io::AsyncWriteExt;
 
 use crate::connection::Connection;
 use crate::error::CliError;
-use crate::files;
+use crate::output_file;
 
 #[derive(Debug, Args)]
 pub struct SaveArgs {
@@ -41,7 +41,7 @@ pub async fn run(connection: &Connection, options: &SaveArgs) -> Result<(), CliE
         return receive(archive, File::from_std(stdout.into()), path).await;
     }
 
-    if files::is_special(output) {
+    if output_file::is_special(output) {
         let stream = File::create(output).await.map_err(CliError::file("write", output))?;
         return receive(archive, stream, output).await;
     }

@@ -11,7 +11,7 @@ use super::args::EndpointArgs;
 use crate::connection::{self, ConnectionArgs};
 use crate::console::{print, print_warning};
 use crate::error::CliError;
-use crate::files;
+use crate::output_file;
 
 /// minictl takes the snapshot from the store at this address if no API server can give one. Version 0.1.0 always used
 /// this address.
@@ -30,7 +30,7 @@ pub struct SnapshotArgs {
 
 /// Saves the snapshot, checks the file, and then saves the cluster's keys.
 pub async fn run(args: &ConnectionArgs, options: &SnapshotArgs) -> Result<(), CliError> {
-    files::refuse_special(&options.file)?;
+    output_file::refuse_special(&options.file)?;
 
     let SnapshotArgs { file, no_keys, at } = options;
     let (saved, from) = match at.endpoints.as_deref().filter(|endpoint| !endpoint.is_empty()) {
