@@ -34,6 +34,7 @@
 //! fields            reads the fields that several kinds have in common
 //! container_states  finds the status and the state of a container
 //! files             writes files that only their owner may read
+//! output_file       checks the output files that users name
 //! ```
 //!
 //! No module imports another one that imports it back.

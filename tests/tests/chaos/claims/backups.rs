@@ -52,13 +52,7 @@ pub(super) async fn rounds(run: &mut Run, victims: &[Victim]) {
         let saved = BackupName { destination: "saved".into(), namespace: "default".into(), name: String::new() };
         let pruned = tokio::time::timeout(Duration::from_secs(2), run.client().prune_backups(&saved)).await;
         assert!(!matches!(pruned, Ok(Ok(_))), "L: a prune has run beside a backup: {pruned:?}");
-
-        // The destinations share a disk. Another backup may free its reserve, and so make room for the first one.
-        let others = if victim == Victim::ReceiverDisk { stops.split_off_others() } else { Stops::default() };
-        let first_fails = async |run: &Run| {
-            assert_eq!(plans[0].end(run).await.phase, Phase::Failed);
-            others.release(run);
-        };
+        let first_fails = async |run: &Run| assert_eq!(plans[0].end(run).await.phase, Phase::Failed);
         route.strike(run, victim, stops, first_fails).await;
         for plan in plans {
             completed.push(plan.complete(run, &writers).await);

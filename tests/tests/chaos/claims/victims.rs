@@ -82,8 +82,8 @@ impl Route {
     }
 
     /// Strikes the victim, lets the operations run into the fault, and heals the cluster. The receiver's disk stays
-    /// full until `failure` has seen an operation fail.
-    pub async fn strike(&self, run: &mut Run, victim: Victim, stops: Stops, failure: impl AsyncFnOnce(&Run)) {
+    /// full until `failure` has seen the first operation fail.
+    pub async fn strike(&self, run: &mut Run, victim: Victim, mut stops: Stops, failure: impl AsyncFnOnce(&Run)) {
         let disk = match victim {
             Victim::SenderDisk => Some(SmallDisk::at(&run.slot().node_data_dir(run.machine(&self.sender)))),
             Victim::ReceiverDisk => Some(SmallDisk::at(&self.receiver_dir)),
@@ -92,6 +92,9 @@ impl Route {
         run.journal.note(format_args!("the victim is {victim:?}, between {} and {}", self.sender, self.receiver));
         disk.iter().for_each(SmallDisk::fill);
         self.strikes(run, victim, &stops).iter().for_each(|strike| run.strike(strike));
+
+        // The other operations would make room for the first: a move discards its copy, and a backup frees a reserve.
+        let others = if victim == Victim::ReceiverDisk { stops.split_off_others() } else { Stops::default() };
         stops.release(run);
         match victim {
             Victim::SenderLink => until_silent(run, &self.sender).await,
@@ -100,6 +103,8 @@ impl Route {
             Victim::ReceiverDisk => failure(run).await,
             _ => {}
         }
+        others.release(run);
+
         tokio::time::sleep(FAULT_TIME).await;
         disk.iter().for_each(SmallDisk::free);
         run.heal();
