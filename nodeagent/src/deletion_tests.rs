@@ -66,7 +66,7 @@ fn logs_of_other_programs_are_not_taken_for_those_of_pods() {
     create_files(&paths.logs(), &["old_nginx_logs/access.log", "web_logs_2026/shop/2026-01-01.log"]);
 
     let expected: [(Uid, PathBuf); 1] = [(Uid("u1".into()), paths.logs().join("shop_web_u1"))];
-    assert_eq!(pod_log_dirs(&paths), expected);
+    assert_eq!(pod_log_dirs(&paths, |_| true), expected);
 }
 
 #[test]

@@ -100,7 +100,8 @@ pub fn remove_strays(host: &PodHost, pods: &Pods) {
         }
         remove_if_stray(pods, &uid, &paths.pod(&uid).data);
     }
-    for (uid, dir) in pod_log_dirs(paths) {
+    for (uid, dir) in pod_log_dirs(paths, |uid| !pods.has(uid)) {
+        // The pod may have arrived meanwhile.
         if !pods.has(&uid) {
             host.kept_logs.keep(&dir, None, wall_ms().cast_signed());
             remove_if_stray(pods, &uid, &dir);
@@ -124,12 +125,12 @@ pub fn remove_strays(host: &PodHost, pods: &Pods) {
 }
 
 /// The log directories of pods, which are named `NAMESPACE_NAME_UID`. An administrator may have linked their parent to
-/// a directory that also has the logs of other programs.
-pub(crate) fn pod_log_dirs(paths: &Paths) -> Vec<(Uid, PathBuf)> {
+/// a directory that also has the logs of other programs. Only the directories of the pods that `is_wanted` are read.
+pub(crate) fn pod_log_dirs(paths: &Paths, is_wanted: impl Fn(&Uid) -> bool) -> Vec<(Uid, PathBuf)> {
     let entries = std::fs::read_dir(paths.logs()).into_iter().flatten().flatten();
     let dirs = entries.filter(|entry| entry.file_type().is_ok_and(|kind| kind.is_dir()));
     dirs.filter_map(|dir| Some((uid_of_log_dir(dir.file_name().to_str()?)?, dir.path())))
-        .filter(|(_, dir)| has_only_container_logs(dir))
+        .filter(|(uid, dir)| is_wanted(uid) && has_only_container_logs(dir))
         .collect()
 }
 
