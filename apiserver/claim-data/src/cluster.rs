@@ -170,6 +170,11 @@ impl Cluster {
         self.change_claims(claims, &[], change_claim).await
     }
 
+    /// Fails if a claim is gone, or has got another uid, node or epoch than in `claims`. Writes nothing.
+    pub(crate) async fn check_same_copies(&self, claims: &[Claim]) -> Attempt<()> {
+        self.change_claims(claims, &[], |_, _| Ok(())).await
+    }
+
     /// Changes claims in one transaction, and waits until the cache has the change. The transaction fails if a claim
     /// has got another uid, node or epoch than in `claims`, or if the key of a guard has changed.
     pub(crate) async fn change_claims(

@@ -316,8 +316,8 @@ impl Round<'_> {
                 continue;
             }
 
-            // The claim may have been deleted during an earlier transfer. This writes nothing, and fails then.
-            cluster.change_claims(std::slice::from_ref(member.claim), &[], |_, _| Ok(())).await?;
+            // The claim may have been deleted during an earlier transfer.
+            cluster.check_same_copies(std::slice::from_ref(member.claim)).await?;
 
             let claim = &CopyName::of(member.claim);
             let work = Work::ReceiveSnapshot { claim: claim.clone(), snapshot, recorded: member.recorded.snapshot };

@@ -188,8 +188,8 @@ impl Switch<'_> {
     /// If the pods may not end now, the status gets the reason.
     async fn turns_if_pods_may_end(&self) -> Attempt<Option<(Turn, Turn)>> {
         let (cluster, claims) = (self.cluster, &self.change.group.claims);
-        // This writes nothing, and fails if a promotion has come first.
-        cluster.change_claims(claims, &[], |_, _| Ok(())).await?;
+        // A promotion may have come first.
+        cluster.check_same_copies(claims).await?;
         let mut refusal = self.refusal_of_budgets().await?;
         if refusal.is_none() {
             let turn = self.status.turn(cluster, uids(claims), "a standby round").await;
