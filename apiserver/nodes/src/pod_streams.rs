@@ -146,8 +146,8 @@ impl PodStreams {
         };
         // An older agent would ignore the field, and copy into the container.
         let stored = self.chain.registry.read(Kind::Node, &node).await?;
-        let status = stored.as_ref().and_then(|entry| Object::as_node(&entry.object)).map(|node| node.status());
-        if !status.is_some_and(|status| status.declared_features.iter().any(|name| name == features::FILL_VOLUMES)) {
+        let stored_node = stored.as_ref().and_then(|entry| Object::as_node(&entry.object));
+        if !stored_node.is_some_and(|node| node.declares(features::FILL_VOLUMES)) {
             return Err(ApiError::Precondition(format!("node {node} cannot fill volumes: upgrade its agent")));
         }
         Ok((pod, node, container))

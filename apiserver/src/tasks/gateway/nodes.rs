@@ -53,7 +53,7 @@ impl Facts {
         };
         let gateway = status.gateway.as_ref().and_then(|gateway| gateway.address.parse().ok());
         let gateway = gateway.filter(|address| is_chosen && is_own(address)).map(|address| (address, node.is_ready()));
-        let has_service_ports = status.declared_features.iter().any(|feature| feature == features::GATEWAY_SERVICE);
+        let has_service_ports = node.declares(features::GATEWAY_SERVICE);
         Facts {
             addresses: stated.chain(bridge).collect(),
             is_chosen,
