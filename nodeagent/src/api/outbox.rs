@@ -5,6 +5,8 @@
 //! is limited by the number of pods on the node, however long the API server is unreachable. Events wait in a short
 //! queue. When it is full, the oldest events are dropped and counted.
 //!
+//! As an exception, one unsent status that reports a restart of all containers waits beside the newest.
+//!
 //! Events are less urgent than statuses. The agent sends them a moment later, several together, so that they do not
 //! slow down the start of a pod.
 
