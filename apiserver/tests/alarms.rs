@@ -68,8 +68,9 @@ async fn status_when(server: &Server, name: &str, holds: fn(&AlarmTargetStatus) 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_problem_is_told_once_beside_bad_receivers_and_across_a_restart() {
     let mut cluster = Cluster::with(hasten).await;
-    let (good, hanging, away) =
-        (AlarmReceiver::start().await, AlarmReceiver::start().await, AlarmReceiver::start().await);
+    let good = AlarmReceiver::start().await;
+    let hanging = AlarmReceiver::start().await;
+    let away = AlarmReceiver::start().await;
     hanging.set_mood(ReceiverMood::Hanging);
     away.set_mood(ReceiverMood::Answering("404 No".into(), format!("Cannot POST {}", away.url())));
     cluster.server.until_cache_is_filled().await;
@@ -109,19 +110,22 @@ async fn a_problem_is_told_once_beside_bad_receivers_and_across_a_restart() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_heartbeat_needs_no_write_and_a_lost_store_is_told() {
     let mut etcd = Etcd::start();
-    let (mut hasty, dir) = (config(&etcd), tempfile::tempdir().expect("a directory"));
+    let mut hasty = config(&etcd);
+    let dir = tempfile::tempdir().expect("a directory");
     hasten(&mut hasty);
     hasty.pki.dir = dir.path().to_owned();
     let server = Server::start(hasty.clone()).await;
     server.pki.wait().await;
-    let (chat, alive) = (AlarmReceiver::start().await, AlarmReceiver::start().await);
+    let chat = AlarmReceiver::start().await;
+    let alive = AlarmReceiver::start().await;
     add_target(&server, "chat", &chat, webhook()).await;
     add_target(&server, "alive", &alive, json!({"format": "Heartbeat", "heartbeatSeconds": 1})).await;
     status_when(&server, "alive", |status| status.delivered_at.is_some()).await;
     status_when(&server, "chat", |status| !status.sender.is_empty()).await;
     let store = Storage::connect(&[etcd.address()], &Default::default(), 128).expect("the store");
     let writes = || store.last_writes("/minipod/documents/minipod.dev/alarmtargets/");
-    let (before, calls) = (writes().await.expect("read"), alive.requests().len());
+    let before = writes().await.expect("read");
+    let calls = alive.requests().len();
     alive.until("three more calls", |requests| requests.len() >= calls + 3).await;
     assert_eq!((writes().await.expect("read"), before.len()), (before.clone(), 2));
 
@@ -140,7 +144,8 @@ async fn a_heartbeat_needs_no_write_and_a_lost_store_is_told() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_test_reports_the_answer_of_the_receiver() {
-    let (cluster, receiver) = (Cluster::start().await, AlarmReceiver::start().await);
+    let cluster = Cluster::start().await;
+    let receiver = AlarmReceiver::start().await;
     add_target(&cluster.server, "chat", &receiver, json!({"format": "Slack"})).await;
     let mut api = AlarmsClient::new(cluster.server.channel().await);
     let of = |name: &str| AlarmTestRequest { name: name.into(), ..AlarmTestRequest::default() };

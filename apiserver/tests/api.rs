@@ -110,7 +110,8 @@ async fn of_many_in_one_call_each_is_made_or_refused_by_itself() {
     let stored_meta =
         |name: &str| stored.iter().find(|object| object.meta().name == name).expect("stored").meta().clone();
     for (index, result) in results.iter().take(300).enumerate() {
-        let (name, meta) = (format!("p-{index}"), stored_meta(&result.name));
+        let name = format!("p-{index}");
+        let meta = stored_meta(&result.name);
         assert_eq!((result.code, &result.name, result.namespace.as_str()), (0, &name, "default"));
         assert_eq!((&result.uid, &result.resource_version), (&meta.uid, &meta.resource_version));
     }
@@ -311,7 +312,8 @@ async fn lists_hold_one_revision_over_their_pages() {
     let mut request = list("Pod");
     request.label_selector = "parity=even".into();
     request.limit = 2;
-    let (mut names, mut revisions) = (Vec::new(), Vec::new());
+    let mut names = Vec::new();
+    let mut revisions = Vec::new();
     loop {
         let page = objects.list(request.clone()).await.expect("listed").into_inner();
         names.extend(page.items.iter().map(|pod| pod.meta().name.clone()));

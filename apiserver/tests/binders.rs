@@ -129,7 +129,8 @@ async fn make_pods(server: &Server, count: usize) -> Vec<Item> {
     for n in 0..count {
         let made = objects.create(create(pod(&format!("p{n}"), "100m", "64Mi"))).await.expect("created").into_inner();
         let meta = made.meta();
-        let (pod, uid) = (meta.name.clone(), meta.uid.clone());
+        let pod = meta.name.clone();
+        let uid = meta.uid.clone();
         let revision = meta.resource_version.parse().expect("a number");
         items.push(Item { namespace: "default".into(), pod, uid, revision, node: String::new() });
     }
@@ -138,7 +139,8 @@ async fn make_pods(server: &Server, count: usize) -> Vec<Item> {
 
 /// Checks the state of the cluster at every revision. Returns the last state and revision.
 async fn check_history(cluster: &Cluster) -> (World, i64) {
-    let (mut world, mut last) = (World::default(), 1);
+    let mut world = World::default();
+    let mut last = 1;
     for (revision, events) in cluster.history().await {
         events.iter().for_each(|event| world.apply(event));
         world.check(revision);

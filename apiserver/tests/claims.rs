@@ -44,7 +44,9 @@ pub fn user_of(name: &str, claims: &[String]) -> Pod {
 }
 
 pub fn item(pod: &Pod, node: &str) -> Item {
-    let (namespace, name, uid) = (pod.namespace().to_owned(), pod.name().to_owned(), pod.uid().to_owned());
+    let namespace = pod.namespace().to_owned();
+    let name = pod.name().to_owned();
+    let uid = pod.uid().to_owned();
     Item { namespace, pod: name, uid, revision: 0, node: node.to_owned() }
 }
 
@@ -198,7 +200,8 @@ async fn a_pod_that_names_its_node_is_there_at_once_and_never_overcommits_it() {
         let request = on(pod(&format!("p{number}"), "1", "1Mi"), "a");
         async move { server.objects().await.create(request).await }
     });
-    let (mut made, mut refused) = (Vec::new(), Vec::new());
+    let mut made = Vec::new();
+    let mut refused = Vec::new();
     for result in join_all(attempts).await {
         match result {
             Ok(object) => made.push(Pod::try_from(object.into_inner()).expect("a pod")),

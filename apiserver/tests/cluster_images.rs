@@ -72,7 +72,8 @@ async fn join(server: &Server, name: &str, room_bytes: u64) -> SharedNode {
     let (send, messages) = mpsc::channel(1);
     let hello = agent_message::Message::Hello(AgentHello { node: name.into(), ..AgentHello::default() });
     send.send(AgentMessage { message: Some(hello) }).await.expect("room");
-    let (mut client, node) = (server.nodes().await, Arc::clone(&state));
+    let mut client = server.nodes().await;
+    let node = Arc::clone(&state);
     let mut session = client.session(ReceiverStream::new(messages)).await.expect("a session").into_inner();
     tokio::spawn(async move {
         let _keeps_the_session = send;

@@ -83,7 +83,8 @@ async fn failing_snapshots_an_expired_certificate_and_a_full_store_are_listed() 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_full_claim_is_listed_while_its_node_reports_it_and_json_does_not_show_the_report() {
     let cluster = Cluster::with(|config| config.problem_patience = Patience::divided_by(1_000)).await;
-    let (server, now) = (&cluster.server, minipod_clock::now().into());
+    let server = &cluster.server;
+    let now = minipod_clock::now().into();
     server.until_cache_is_filled().await;
     let spec = json!({"accessModes": ["ReadWriteOnce"], "resources": {"requests": {"storage": "1Gi"}}});
     add(server, with(object("v1", "PersistentVolumeClaim", "default/data"), "spec", spec)).await;

@@ -54,7 +54,8 @@ async fn a_transaction_ends_the_same_with_and_without_a_client_between() {
     let (two, storage) = open(dirs[1].path()).await;
     let own = storage.with_own(two.transactor());
     let mut test_rng = TestRng(7);
-    let (mut done, mut lost) = (0, 0);
+    let mut done = 0;
+    let mut lost = 0;
     for round in 0..ROUNDS {
         let seen = revisions(&by_client).await;
         assert_eq!(seen, revisions(&own).await, "round {round}");

@@ -130,7 +130,8 @@ impl Agent {
 #[tokio::test(flavor = "multi_thread")]
 async fn the_cluster_takes_a_step_when_its_nodes_have_followed_the_last() {
     let cluster = Cluster::start().await;
-    let (first, second) = (&cluster.server, Server::start(config(&cluster.etcd)).await);
+    let first = &cluster.server;
+    let second = Server::start(config(&cluster.etcd)).await;
     let (mut agent, routes) = Agent::join(&second, node_at(1, "203.0.113.1")).await;
     assert_eq!((stage(first).await, routes.encryption()), (Off, Off));
     assert_refused(set(first, Unspecified).await, Code::InvalidArgument, "stage: found 0");

@@ -87,7 +87,8 @@ async fn allowed(server: &Server, name: &str, want: i32) -> PodDisruptionBudget 
 #[tokio::test(flavor = "multi_thread")]
 async fn evictions_at_once_never_overdraw_a_budget() {
     let cluster = Cluster::start().await;
-    let (server, second) = (&cluster.server, Server::start(config(&cluster.etcd)).await);
+    let server = &cluster.server;
+    let second = Server::start(config(&cluster.etcd)).await;
     register(server, node("n", "4", "4Gi", "100")).await;
     for at in 0..PODS {
         running(server, &format!("p{at}")).await;
@@ -132,17 +133,20 @@ async fn evictions_at_once_never_overdraw_a_budget() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_budget_counts_the_replicas_of_a_deployment() {
     let cluster = Cluster::with(|config| config.settings.values.has_controllers = false).await;
-    let (server, mut objects) = (&cluster.server, cluster.server.objects().await);
+    let server = &cluster.server;
+    let mut objects = cluster.server.objects().await;
     register(server, node("n", "4", "4Gi", "100")).await;
     let mut workload = async |kind: &str, name: &str, replicas: i32, owners: &[OwnerReference]| {
-        let (labels, containers) = (json!({"app": "web"}), json!([{"name": "c", "image": "minipod.local/busybox"}]));
+        let labels = json!({"app": "web"});
+        let containers = json!([{"name": "c", "image": "minipod.local/busybox"}]);
         let template = json!({"metadata": {"labels": labels}, "spec": {"containers": containers}});
         let spec = json!({"replicas": replicas, "selector": {"matchLabels": labels}, "template": template});
         let json = json!({"kind": kind, "metadata": {"namespace": "default", "name": name}, "spec": spec});
         let mut document = Document::from_json(json).expect("an object");
         document.meta_mut().owner_references = owners.to_vec();
         let uid = objects.create(create(document)).await.expect("created").into_inner().meta().uid.clone();
-        let (api_version, controller) = ("apps/v1".to_owned(), Some(true));
+        let api_version = "apps/v1".to_owned();
+        let controller = Some(true);
         [OwnerReference { api_version, kind: kind.into(), name: name.into(), uid, controller, ..Default::default() }]
     };
     let deployment = workload("Deployment", "web", 3, &[]).await;
@@ -292,7 +296,8 @@ async fn preemption_marks_with_grace_and_says_why() {
 #[tokio::test(flavor = "multi_thread")]
 async fn releases_of_helpers_and_evictions_share_a_budget() {
     let cluster = Cluster::start().await;
-    let (server, second) = (&cluster.server, Server::start(config(&cluster.etcd)).await);
+    let server = &cluster.server;
+    let second = Server::start(config(&cluster.etcd)).await;
     register(server, node("n", "4", "4Gi", "100")).await;
     let mut ready = node("n", "4", "4Gi", "100");
     ready.status_mut().set_condition("Ready", "True", "", "", minipod_proto::v1::Time::from_unix(1, 0));

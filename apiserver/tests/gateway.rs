@@ -358,7 +358,8 @@ async fn two_servers_agree_and_write_each_result_once() {
     first.report_ports(&[80, 443]).await;
     let hosts: Vec<String> = (0..HOST_COUNT).map(|number| format!("h{number}")).collect();
     for host in &hosts {
-        let (one, other) = (ingress(&format!("a/{host}"), host), ingress(&format!("b/{host}"), host));
+        let one = ingress(&format!("a/{host}"), host);
+        let other = ingress(&format!("b/{host}"), host);
         tokio::join!(add(servers[0], one), add(servers[1], other));
     }
     let table = first.until("all hosts have come", |it| hosts.iter().all(|host| it.site(host).is_some())).await;

@@ -114,7 +114,8 @@ async fn a_name_that_is_taken_costs_the_others_nothing() {
 
     // A watcher must see each pod once and in the order of revisions. It may resume at a revision only after it has
     // received all changes of that revision.
-    let (mut seen, mut last) = (BTreeMap::new(), 0);
+    let mut seen = BTreeMap::new();
+    let mut last = 0;
     while seen.len() < stored_pods.len() {
         let next = tokio::time::timeout(PATIENCE, watch.message()).await;
         let event = next.expect("the next event comes").expect("the watch lives").expect("it goes on");
@@ -205,7 +206,8 @@ async fn when_the_store_goes_away_every_call_has_one_end() {
     }
     let mut calls = JoinSet::new();
     let call = |index: usize| {
-        let (mut api, pod) = (channels[index % channels.len()].clone(), pod(&names[index].1, "1m", "1Mi"));
+        let mut api = channels[index % channels.len()].clone();
+        let pod = pod(&names[index].1, "1m", "1Mi");
         async move { (index, api.create(create(pod)).await.map(tonic::Response::into_inner)) }
     };
     // The last call begins after the store's end, so it fails even if the server has finished all others by then.

@@ -286,7 +286,8 @@ async fn a_token_for_a_machine_serves_only_an_api_server_and_a_client_that_knows
 #[tokio::test]
 async fn an_old_api_server_cannot_join_an_encrypted_cluster() {
     let secure = Secure::start().await;
-    let (for_server, for_node) = (secure.join_token("apiserver", 1).await, secure.join_token("node", 1).await);
+    let for_server = secure.join_token("apiserver", 1).await;
+    let for_node = secure.join_token("node", 1).await;
     let of_old_client =
         |token: &JoinToken| JoinRequest { token: token.bootstrap.to_string(), dry_run: true, ..JoinRequest::default() };
     let mut api = IdentitiesClient::new(secure.channel(&Credentials::none(secure.trust())));

@@ -30,7 +30,8 @@ async fn a_server_with_an_outdated_ledger_takes_back_the_change_of_another() {
         assert_eq!(decode_ledger("n", &stored).expect("decoded"), Ledger::of_node(node).expect("valid"));
     };
 
-    let (mut silent, mut cordoned) = (well.clone(), well.clone());
+    let mut silent = well.clone();
+    let mut cordoned = well.clone();
     let unknown = NodeCondition { r#type: "Ready".into(), status: "Unknown".into(), ..NodeCondition::default() };
     silent.status.get_or_insert_default().conditions = vec![unknown];
     cordoned.spec.get_or_insert_default().unschedulable = true;

@@ -50,7 +50,8 @@ impl Servers {
     }
 
     fn run(&mut self, index: usize) {
-        let (name, api) = (self.members[index].name, self.members[index].api);
+        let name = self.members[index].name;
+        let api = self.members[index].api;
         let log = std::fs::File::options().create(true).append(true).open(self.file(&format!("{name}.log")));
         let child = Command::new(env!("CARGO_BIN_EXE_minipod-apiserver"))
             .env_clear()

@@ -93,7 +93,8 @@ async fn a_wish_is_granted_waits_or_is_never_possible() {
     let cluster = Cluster::start().await;
     let server = &cluster.server;
     register(server, node("n", "4", "1Gi", "110")).await;
-    let (a, b) = (create_pod(server, pod("a", "1", "1Mi")).await, create_pod(server, pod("b", "1500m", "1Mi")).await);
+    let a = create_pod(server, pod("a", "1", "1Mi")).await;
+    let b = create_pod(server, pod("b", "1500m", "1Mi")).await;
 
     // Before the pod is bound, a resize changes only the spec.
     let a2 = resize(server, "a", "500m").await;

@@ -100,9 +100,11 @@ impl Pair {
         }
         // Wait until both servers know the nodes. After this, only pods change.
         for server in [&cluster.server, &second] {
-            let (objects, last) = (server.objects().await, made.last().map_or("", |node| node.name()).to_owned());
+            let objects = server.objects().await;
+            let last = made.last().map_or("", |node| node.name()).to_owned();
             eventually("the nodes are known", || {
-                let (mut objects, request) = (objects.clone(), get("Node", "", &last));
+                let mut objects = objects.clone();
+                let request = get("Node", "", &last);
                 async move { objects.get(request).await.map(drop).map_err(|status| status.to_string()) }
             })
             .await;
@@ -252,7 +254,8 @@ async fn each_rule_holds_in_either_order_at_a_server_that_is_behind() {
         for (name, pods) in pairs(n) {
             let [one, two] = pods;
             let both = [(pair.create(one.0).await, one.1), (pair.create(two.0).await, two.1)];
-            let (early, late) = (&both[first], &both[1 - first]);
+            let early = &both[first];
+            let late = &both[1 - first];
             // Wait until both servers know the pods. Otherwise the late server would read them from the store, and so
             // get up to date.
             pair.until_current().await;
@@ -277,7 +280,8 @@ async fn of_two_that_race_one_is_bound() {
     for n in 0..25 {
         for (name, pods) in pairs(n) {
             let [(first, here), (second, there)] = pods;
-            let (first, second) = (pair.create(first).await, pair.create(second).await);
+            let first = pair.create(first).await;
+            let second = pair.create(second).await;
             // Vary which of the two requests is slightly earlier.
             let pause = |yes: bool| tokio::time::sleep(Duration::from_micros(if yes { 300 } else { 0 }));
             let (a, b) = tokio::join!(

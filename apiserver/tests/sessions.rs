@@ -539,7 +539,8 @@ async fn a_silent_node_is_marked_and_comes_back() {
     assert_eq!(agent.report(&made, "Running", 1, false).await, "");
     drop(agent);
     eventually("the node is not ready, nor its pod", || async {
-        let (node, pod) = (stored_node(server, "n1").await, stored_pod(server, "p").await.expect("there"));
+        let node = stored_node(server, "n1").await;
+        let pod = stored_pod(server, "p").await.expect("there");
         let silent = !node.is_ready() && !pod.condition_true("Ready");
         if silent { Ok(()) } else { Err(format!("{:?} {:?}", node.status().conditions, pod.status().conditions)) }
     })
@@ -937,7 +938,8 @@ async fn a_session_elsewhere_counts_and_is_reached() {
     drop(moved);
     // Until the first server notices the disconnect, it still forwards requests to the old session.
     eventually("nobody has the session", || {
-        let (mut access, logs) = (access.clone(), logs.clone());
+        let mut access = access.clone();
+        let logs = logs.clone();
         async move {
             let refused = access.logs(logs).await.expect_err("nobody has the session");
             assert_eq!(refused.code(), Grpc::Unavailable);
@@ -1066,7 +1068,8 @@ async fn copies_of_a_machine_do_not_take_the_node_from_each_other() {
     nodes.register(agent("b2", &["a2", "a1"], "192.0.2.2")).await.expect_err("the first one is connected");
     drop(session);
     eventually("an agent that has ended may start again", || {
-        let (mut nodes, request) = (nodes.clone(), agent("a3", &["a2", "a1"], "192.0.2.1"));
+        let mut nodes = nodes.clone();
+        let request = agent("a3", &["a2", "a1"], "192.0.2.1");
         async move { nodes.register(request).await.map(drop).map_err(|refused| refused.to_string()) }
     })
     .await;
@@ -1107,7 +1110,8 @@ async fn a_node_with_pods_of_another_cluster_is_told_so() {
     let data = cluster.etcd.lose_data();
     cluster.etcd.run();
     let refused = eventually("the empty store is refused", || {
-        let (mut nodes, request) = (nodes.clone(), from("n1", &first.cluster_id, &uid));
+        let mut nodes = nodes.clone();
+        let request = from("n1", &first.cluster_id, &uid);
         async move {
             match nodes.register(request).await {
                 Err(refused) if refused.message().contains("bring the former store back") => Ok(refused),
@@ -1120,7 +1124,8 @@ async fn a_node_with_pods_of_another_cluster_is_told_so() {
     cluster.etcd.use_data(data);
     cluster.etcd.run();
     eventually("the right store is used again", || {
-        let (mut nodes, request) = (nodes.clone(), from("n1", &first.cluster_id, &uid));
+        let mut nodes = nodes.clone();
+        let request = from("n1", &first.cluster_id, &uid);
         async move { nodes.register(request).await.map(drop).map_err(|refused| refused.to_string()) }
     })
     .await;

@@ -361,7 +361,8 @@ impl Client {
     /// `NotFound` for the pod or container, `Invalid` if a container must be named, and the errors that every call has.
     pub async fn exec(&self, start: ExecStart) -> Result<Exec, ClientError> {
         let operation = Operation::new("run a command in", format!("Pod {}/{}", start.namespace, start.pod));
-        let (with_stdin, with_terminal) = (start.stdin, start.tty);
+        let with_stdin = start.stdin;
+        let with_terminal = start.tty;
         let first = frame(exec_frame::Frame::Start(start));
         let (frames, stdin) =
             self.open_duplex(operation, first, |mut access, frames| async move { access.exec(frames).await }).await?;

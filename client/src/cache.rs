@@ -319,7 +319,8 @@ impl<K: Resource> Table<K> {
 
     fn upsert(&mut self, object: K) -> Vec<Delta<K>> {
         let new = Arc::new(object);
-        let (key, kept) = (new.key(), self.part_to_keep(&new));
+        let key = new.key();
+        let kept = self.part_to_keep(&new);
         let old = match self.objects.get_mut(&key) {
             Some(old) => Some(std::mem::replace(old, kept).into_object(&key)),
             None => {
@@ -342,7 +343,8 @@ impl<K: Resource> Table<K> {
     /// have reported as changes.
     fn reset(&mut self, items: Vec<K>, revision: i64) -> Vec<Delta<K>> {
         let mut objects = HashMap::with_capacity(items.len());
-        let (mut gone, mut changes) = (Vec::new(), Vec::new());
+        let mut gone = Vec::new();
+        let mut changes = Vec::new();
         for item in items {
             let key = item.key();
             match self.objects.remove(&key) {

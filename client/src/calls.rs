@@ -297,8 +297,8 @@ impl Client {
     pub async fn usage(&self, kind: Kind, request: UsageRequest) -> Result<UsageReport, ClientError> {
         let operation = Operation::new("measure", subject(kind, &request.namespace, &request.name));
         let call = |channel| {
-            let (request, mut api) =
-                (request.clone(), UsageClient::new(channel).max_decoding_message_size(MAX_MESSAGE_BYTES));
+            let request = request.clone();
+            let mut api = UsageClient::new(channel).max_decoding_message_size(MAX_MESSAGE_BYTES);
             async move { if kind == Kind::Node { api.nodes(request).await } else { api.pods(request).await } }
         };
         self.call(operation, Retry::Always, call).await
@@ -402,7 +402,8 @@ impl Client {
         let mut results = Vec::with_capacity(objects.len());
         let mut objects = objects.into_iter().peekable();
         while objects.peek().is_some() {
-            let (mut batch, mut bytes) = (Vec::new(), 0);
+            let mut batch = Vec::new();
+            let mut bytes = 0;
             while let Some(next) = objects.next_if(|next| {
                 bytes += next.encoded_len();
                 batch.is_empty() || (batch.len() < CREATE_OBJECTS && bytes <= CREATE_BYTES)

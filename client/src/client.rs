@@ -112,7 +112,9 @@ impl Client {
     /// One client for each server, over the same connections.
     pub fn each(&self) -> impl Iterator<Item = Client> + '_ {
         self.shared.servers.iter().map(|server| {
-            let (address, channel, secure) = (server.address.clone(), server.channel.clone(), server.secure.clone());
+            let address = server.address.clone();
+            let channel = server.channel.clone();
+            let secure = server.secure.clone();
             Client::of(vec![Server { address, channel, secure, last_answer: Mutex::default() }], &self.shared.options)
         })
     }
@@ -172,7 +174,8 @@ impl Client {
         Fut: Future<Output = Result<Response<A>, Status>>,
     {
         let shared = &self.shared;
-        let (mut tries, begun) = (Tries::new(shared.servers.len(), retry), Instant::now());
+        let mut tries = Tries::new(shared.servers.len(), retry);
+        let begun = Instant::now();
         let mut pauses = Backoff::new(ROUND_PAUSE.0, ROUND_PAUSE.1);
         self.choose().await;
         loop {

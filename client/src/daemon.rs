@@ -323,7 +323,8 @@ async fn request_certificate(
     wants_member: bool,
     joining: JoiningMachine,
 ) -> Result<(String, JoinAnswer), JoinError> {
-    let (name, machine) = (name.to_owned(), machine_id(path)?);
+    let name = name.to_owned();
+    let machine = machine_id(path)?;
     let (key, signing_request) = signing_request()?;
     let request = JoinRequest {
         token: token.bootstrap.to_string(),

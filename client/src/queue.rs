@@ -264,7 +264,8 @@ mod tests {
 
     #[test]
     fn a_key_is_once_in_the_queue_and_in_one_pair_of_hands() {
-        let (mut core, now) = (core(), Instant::now());
+        let mut core = core();
+        let now = Instant::now();
         for name in ["a", "b", "a", "a"] {
             core.add(name, now);
         }
@@ -281,7 +282,8 @@ mod tests {
 
     #[test]
     fn the_earlier_time_counts() {
-        let (mut core, now) = (core(), Instant::now());
+        let mut core = core();
+        let now = Instant::now();
         let at = |seconds| now + Duration::from_secs(seconds);
         core.add("a", at(10));
         core.add("a", at(5));
@@ -295,7 +297,8 @@ mod tests {
 
     #[test]
     fn failures_back_off_until_one_job_is_done() {
-        let (mut core, mut now) = (core(), Instant::now());
+        let mut core = core();
+        let mut now = Instant::now();
         core.add("a", now);
         for ceiling in [1, 2, 4, 8, 8] {
             assert_eq!(key(core.take(now)), Some("a"));
@@ -315,7 +318,8 @@ mod tests {
 
     #[test]
     fn a_removed_key_does_not_come() {
-        let (mut core, now) = (core(), Instant::now());
+        let mut core = core();
+        let now = Instant::now();
         core.add("a", now);
         core.remove(&"a");
         assert_eq!(key(core.take(now)), None);
@@ -335,7 +339,9 @@ mod tests {
         let done = Arc::new(Mutex::new(0_usize));
         let workers: Vec<_> = (0..8)
             .map(|_| {
-                let (queue, in_hands, done) = (queue.clone(), Arc::clone(&in_hands), Arc::clone(&done));
+                let queue = queue.clone();
+                let in_hands = Arc::clone(&in_hands);
+                let done = Arc::clone(&done);
                 tokio::spawn(async move {
                     loop {
                         let job: Job<u32> = queue.next().await;

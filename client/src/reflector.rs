@@ -246,7 +246,8 @@ mod tests {
             let columns = |text: &str| -> Vec<String> {
                 text.split("   ").map(str::trim).filter(|part| !part.is_empty()).map(str::to_owned).collect()
             };
-            let (before, after) = (columns(before), columns(after));
+            let before = columns(before);
+            let after = columns(after);
             let (next, output) = state(&before[0]).step(input(&before[1]));
             assert_eq!(next, state(&after[0]), "{line}");
             assert_eq!(shown(output), after.get(1).cloned().unwrap_or_default(), "{line}");

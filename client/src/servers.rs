@@ -196,7 +196,8 @@ mod tests {
     fn the_table_of_tries() {
         use Next::{Elsewhere, GiveUp, Pause};
         use Retry::{Always, NeverSent};
-        let (early, late) = (Duration::ZERO, RETRY_WINDOW);
+        let early = Duration::ZERO;
+        let late = RETRY_WINDOW;
         // Number of servers, kind of call, and the failed tries. For each try: whether the request was sent, the
         // elapsed time, and the next step.
         type Steps<'a> = &'a [(bool, Duration, Next)];

@@ -321,9 +321,11 @@ async fn disorder(seed: u64) {
     fake.heal();
     eventually(|| {
         follower.drain();
-        let (truth, content) = (truth(&fake), content(&cache));
+        let truth = truth(&fake);
+        let content = content(&cache);
         (truth != content || truth != follower.state).then(|| {
-            let (cached, followed) = (content.len(), follower.state.len());
+            let cached = content.len();
+            let followed = follower.state.len();
             format!("seed {seed}: {} there, {cached} cached, {followed} followed", truth.len())
         })
     })
@@ -474,7 +476,8 @@ async fn exec_goes_both_ways() {
         }
         stdin.close().await;
     });
-    let (mut bytes, code) = (0, loop_until_exit(&mut exec).await);
+    let mut bytes = 0;
+    let code = loop_until_exit(&mut exec).await;
     bytes += code.0;
     writer.await.unwrap();
     assert_eq!((bytes, code.1), (1_000_000, 0));

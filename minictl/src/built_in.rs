@@ -41,7 +41,8 @@ mod tests {
     #[test]
     fn a_lack_of_example_images_names_the_directory() {
         let prefix = tempfile::tempdir().unwrap();
-        let (programs, installed) = (prefix.path().join("bin"), prefix.path().join("share/minipod/images"));
+        let programs = prefix.path().join("bin");
+        let installed = prefix.path().join("share/minipod/images");
         let lack = || images(&programs).unwrap_err().to_string();
         // Tests run in the crate's directory, which has no images.
         let in_checkout = std::env::current_dir().unwrap().join("target/images");

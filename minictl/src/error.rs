@@ -286,7 +286,8 @@ mod tests {
             ("Namespace team", "Namespace team does not exist", "minictl get namespaces"),
             ("Pod default/web", "open /no/such/file: No such file or directory", ""),
         ] {
-            let (operation, message) = (Operation::new("create", object), message.to_owned());
+            let operation = Operation::new("create", object);
+            let message = message.to_owned();
             let found = CliError::from(ClientError::NotFound { operation, message }).hint();
             assert!(
                 found.as_ref().map_or(hint.is_empty(), |found| !hint.is_empty() && found.ends_with(hint)),

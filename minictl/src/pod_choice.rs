@@ -100,7 +100,8 @@ pub async fn selecting(connection: &Connection, word: &str) -> Result<Object, Cl
 
 /// The present pods of a workload or a Service.
 pub async fn pods_of(connection: &Connection, object: &Object) -> Result<Vec<Pod>, CliError> {
-    let (kind, name) = (object.kind_of().unwrap_or(Kind::Custom), objects::name(object));
+    let kind = object.kind_of().unwrap_or(Kind::Custom);
+    let name = objects::name(object);
     let selector = fields::pod_selector(object);
     let selector = selector.ok_or_else(|| CliError::usage(format!("{name} selects no pods"), "name a pod instead"))?;
     let query = Query::namespace(&object.meta().namespace).with_labels(selector.to_string());

@@ -178,7 +178,8 @@ impl HttpResource {
             ("fieldSelector", &select.field_selector),
             ("includeObject", "Object"),
         ];
-        let (all, mut answers) = ([String::new()], Vec::new());
+        let all = [String::new()];
+        let mut answers = Vec::new();
         for name in if names.is_empty() { &all } else { names } {
             let path = self.path(connection.scope(select.all_namespaces && name.is_empty()), name, &selectors);
             answers

@@ -34,7 +34,8 @@ impl Sleeper {
     pub fn of(object: Object) -> Option<Sleeper> {
         let kind = object.kind_of().filter(|kind| templates::SLEEPING_KINDS.contains(kind))?;
         let json = object.to_json();
-        let (sleeping, cannot_wake) = (Sleeping::of(&json["status"])?, CannotWake::while_down(&json["status"]));
+        let sleeping = Sleeping::of(&json["status"])?;
+        let cannot_wake = CannotWake::while_down(&json["status"]);
         let decoded = DecodedObject::from(object);
         let replicas = decoded.workload()?.replicas.try_into().ok()?;
         Some(Sleeper { kind, object: decoded.into_object(), sleeping, cannot_wake, replicas })
@@ -72,7 +73,8 @@ impl Sleeper {
 
     /// The error of a command that finds no pod, and wakes nothing. `None` if sleep is not the cause.
     pub fn lack_of_pods(&self) -> Option<CliError> {
-        let (name, argument) = (self.name(), self.argument());
+        let name = self.name();
+        let argument = self.argument();
         match &self.cannot_wake {
             Some(CannotWake { message, .. }) => {
                 Some(CliError::failed(format!("{name} cannot wake: {message}"), format!("see: minictl why {argument}")))

@@ -68,7 +68,8 @@ pub fn parse(words: &[String]) -> Result<Vec<Target>, CliError> {
             let Some((kind, name)) = word.split_once('/').filter(|(_, name)| !name.is_empty()) else {
                 return Err(CliError::usage(format!("{word:?} has no KIND/NAME beside others that have"), hint));
             };
-            let (kind, name) = (kind_of(kind)?, name.to_owned());
+            let kind = kind_of(kind)?;
+            let name = name.to_owned();
             match targets.last_mut() {
                 Some(last) if last.kind == kind => last.names.push(name),
                 _ => targets.push(Target { kind, names: vec![name] }),
@@ -114,8 +115,10 @@ pub struct ChosenObject {
 impl ChosenObject {
     /// Wraps an object that came from a list or a manifest. `None` if its kind is unknown.
     pub fn of(object: Object) -> Option<Self> {
-        let (kind, meta) = (object.kind_of()?, object.meta());
-        let (namespace, name) = (meta.namespace.clone(), meta.name.clone());
+        let kind = object.kind_of()?;
+        let meta = object.meta();
+        let namespace = meta.namespace.clone();
+        let name = meta.name.clone();
         Some(Self { kind, namespace, name, object: Some(object) })
     }
 

@@ -126,7 +126,8 @@ pub async fn until_awake(
     want: Want<'_>,
     timeout: Duration,
 ) -> Result<(), CliError> {
-    let (meta, begun) = (sleeper.object.meta(), Instant::now());
+    let meta = sleeper.object.meta();
+    let begun = Instant::now();
     let selecting = if let Want::OneOf(object) = want { object } else { &sleeper.object };
     let mut obstacle = sleeper.cannot_wake.as_ref();
     loop {
@@ -144,7 +145,8 @@ pub async fn until_awake(
             }
             Ok(Next::Wait) => {
                 if let Some(obstacle) = obstacle.take() {
-                    let (name, why) = (sleeper.name(), text::line(&obstacle.message));
+                    let name = sleeper.name();
+                    let why = text::line(&obstacle.message);
                     print_stderr!("{name} may not wake: {why}; trying for {} s", timeout.as_secs());
                 }
             }
@@ -232,7 +234,9 @@ mod tests {
     fn the_table_of_waits() {
         use State::{Stopped, WakeFailed, Waking, Woken};
         let object = Object::empty(Kind::StatefulSet);
-        let (one, all, second) = (Want::OneOf(&object), Want::All, Want::Named("db-1"));
+        let one = Want::OneOf(&object);
+        let all = Want::All;
+        let second = Want::Named("db-1");
         for (state, cause, pods, want, waited_s, expected) in [
             (Stopped, None, "ready ready", one, 0, "Wait"),
             (Waking, None, "unready", one, 0, "Wait"),

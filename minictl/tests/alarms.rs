@@ -29,7 +29,8 @@ fn secret(fake: &Fake) -> Option<String> {
 
 #[tokio::test]
 async fn a_target_is_stored_only_after_it_has_taken_the_test() {
-    let (fake, dir) = (fake().await, tempfile::tempdir().expect("a directory"));
+    let fake = fake().await;
+    let dir = tempfile::tempdir().expect("a directory");
     fake.answer_alarm_tests(taken());
     let token = file(dir.path(), "token", "tk_hidden\n");
     let words = ["alarms", "add", "phone", "-", "--token-file", &token, "--namespaces", "shop", "--with-logs"];
@@ -42,7 +43,8 @@ async fn a_target_is_stored_only_after_it_has_taken_the_test() {
     assert_eq!(fake.alarm_tests()[0].secret["url"], URL);
     assert!(!format!("{first:?}").contains("hidden"));
 
-    let (failure, advice) = ("the receiver answers with 403".into(), "check the token".into());
+    let failure = "the receiver answers with 403".into();
+    let advice = "check the token".into();
     fake.answer_alarm_tests(AlarmTestResult { failure, advice, status: 403, answer: "no\u{1b}[2J".into() });
     let refused = minictl(&fake, &["alarms", "add", "phone", OTHER_URL]).await;
     assert_eq!(refused.code, Some(1));

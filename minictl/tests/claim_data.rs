@@ -77,7 +77,8 @@ fn fails_with(ran: &Ran, part: &str) {
 #[tokio::test]
 async fn a_move_is_followed_to_its_end() {
     let fake = cluster().await;
-    let (words, key) = (["volume", "move", "data"], "default/data");
+    let words = ["volume", "move", "data"];
+    let key = "default/data";
     let failed = json!({"phase": "Failed", "message": "the disk is full"});
     let (ran, ()) = tokio::join!(minictl(&fake, &words), end(&fake, Kind::VolumeMove, key, failed));
     fails_with(&ran, "has failed: the disk is full");
@@ -123,7 +124,8 @@ async fn wrong_names_get_the_right_ones() {
 #[tokio::test]
 async fn drain_evicts_a_pod_with_a_claim_only_if_no_node_fits() {
     let fake = cluster().await;
-    let (words, key) = (["drain", "node-a"], "default/data");
+    let words = ["drain", "node-a"];
+    let key = "default/data";
     assert!(ok(&minictl(&fake, &["drain", "node-a", "--dry-run"]).await).contains("\"default/data\" would be moved"));
     let failed = json!({"phase": "Failed", "message": "the disk is full"});
     let (ran, ()) = tokio::join!(minictl(&fake, &words), end(&fake, Kind::VolumeMove, key, failed));
@@ -144,7 +146,8 @@ async fn drain_evicts_a_pod_with_a_claim_only_if_no_node_fits() {
 
 #[tokio::test]
 async fn a_destination_keeps_its_password_and_is_saved_only_if_it_can_be_read() {
-    let (fake, dir) = (cluster().await, tempfile::tempdir().unwrap());
+    let fake = cluster().await;
+    let dir = tempfile::tempdir().unwrap();
     let define = async |password: &str| {
         let path = file(dir.path(), "password", &format!("{}\r\n", password.repeat(32)));
         minictl(&fake, &["backup", "destination", "new", "--directory", "node-a:/b", "--password-file", &path]).await

@@ -28,7 +28,8 @@ data: {colour: red}
 
 #[tokio::test]
 async fn apply_tells_created_configured_and_unchanged() {
-    let (fake, dir) = (fake().await, tempfile::tempdir().unwrap());
+    let fake = fake().await;
+    let dir = tempfile::tempdir().unwrap();
     let path = file(dir.path(), "m.yaml", MANIFEST);
     assert_eq!(
         ok(&minictl(&fake, &["apply", "--dry-run", "-f", &path]).await),
@@ -70,7 +71,8 @@ async fn apply_prints_the_objects_that_result() {
 
 #[tokio::test]
 async fn applying_to_what_ends_is_told() {
-    let (fake, dir) = (fake().await, tempfile::tempdir().unwrap());
+    let fake = fake().await;
+    let dir = tempfile::tempdir().unwrap();
     fake.put(running("a"));
     ok(&minictl(&fake, &["delete", "pod", "a", "--wait=false"]).await);
     let manifest = "{apiVersion: v1, kind: Pod, metadata: {name: a}, spec: {containers: [{name: main, image: x}]}}";
@@ -80,7 +82,8 @@ async fn applying_to_what_ends_is_told() {
 
 #[tokio::test]
 async fn pods_of_one_file_are_made_together() {
-    let (fake, dir) = (fake().await, tempfile::tempdir().unwrap());
+    let fake = fake().await;
+    let dir = tempfile::tempdir().unwrap();
     let pod = |name: &str| {
         format!(
             "---\napiVersion: v1\nkind: Pod\nmetadata: {{name: {name}}}\nspec: {{containers: [{{name: c, image: x}}]}}\n"
@@ -122,11 +125,13 @@ async fn pods_of_one_file_are_made_together() {
 
 #[tokio::test]
 async fn some_objects_need_no_manifest() {
-    let (fake, dir) = (fake().await, tempfile::tempdir().unwrap());
+    let fake = fake().await;
+    let dir = tempfile::tempdir().unwrap();
     assert_eq!(ok(&minictl(&fake, &["create", "ns", "team"]).await), "namespace/team created\n");
     assert!(fake.stored(Kind::Namespace, "team").is_some());
     let path = file(dir.path(), "app.conf", "port: 80\n");
-    let (named, values) = (format!("--from-file=other={path}"), file(dir.path(), ".env", "# of the app\nLEVEL=a=b\n"));
+    let named = format!("--from-file=other={path}");
+    let values = file(dir.path(), ".env", "# of the app\nLEVEL=a=b\n");
     let words = ["create", "-n", "team", "configmap", "settings", "--from-literal=colour=red", "--from-file", &path];
     let words: Vec<&str> = words.into_iter().chain([named.as_str(), "--from-env-file", &values]).collect();
     assert_eq!(ok(&minictl(&fake, &words).await), "configmap/settings created\n");
@@ -158,7 +163,8 @@ async fn some_objects_need_no_manifest() {
 
 #[tokio::test]
 async fn a_bad_manifest_is_told_whole_and_nothing_is_sent() {
-    let (fake, dir) = (fake().await, tempfile::tempdir().unwrap());
+    let fake = fake().await;
+    let dir = tempfile::tempdir().unwrap();
     let bad = MANIFEST.replace("image: x", "imag: x").replace("data:", "date:");
     let path = file(dir.path(), "bad.yaml", &bad);
     let ran = minictl(&fake, &["apply", "-f", &path]).await;
@@ -347,7 +353,8 @@ async fn port_forward_carries_connections_and_tells_what_goes_wrong() {
     assert_eq!(minictl(&fake, &["port-forward", "a", "7:x"]).await.code, Some(2));
 
     let mut child = Running(command(&fake.url(), &["port-forward", "a", ":7", ":9"]).spawn().expect("minictl starts"));
-    let (stdout, stderr) = (child.0.stdout.take().expect("piped"), child.0.stderr.take().expect("piped"));
+    let stdout = child.0.stdout.take().expect("piped");
+    let stderr = child.0.stderr.take().expect("piped");
     let serving = tokio::task::spawn_blocking(move || {
         let mut lines = std::io::BufRead::lines(std::io::BufReader::new(stdout)).map(|line| line.expect("UTF-8"));
         let mut port = |remote: &str| {
@@ -355,7 +362,8 @@ async fn port_forward_carries_connections_and_tells_what_goes_wrong() {
             let address = line.strip_prefix("Forwarding from ").and_then(|line| line.strip_suffix(remote));
             address.unwrap_or_else(|| panic!("{line}")).to_owned()
         };
-        let (echo, closed) = (port(" -> 7"), port(" -> 9"));
+        let echo = port(" -> 7");
+        let closed = port(" -> 9");
         for text in ["first", "second"] {
             let mut stream = std::net::TcpStream::connect(&echo).expect("it listens");
             stream.set_read_timeout(Some(PATIENCE)).expect("a timeout");
@@ -398,7 +406,8 @@ async fn exec_passes_input_output_and_the_exit_code() {
 #[tokio::test]
 async fn files_are_copied_in_and_out_and_nothing_leaves_its_place() {
     let entry = |path: &str, kind: EntryKind, link: &str| {
-        let (path, link) = (path.as_bytes().to_vec().into(), link.as_bytes().to_vec().into());
+        let path = path.as_bytes().to_vec().into();
+        let link = link.as_bytes().to_vec().into();
         Frame::Entry(CopyEntry { path, kind: kind.into(), mode: 0o4755, link, ..CopyEntry::default() })
     };
     let data = |text: &str| Frame::Data(text.as_bytes().to_vec().into());
@@ -508,7 +517,8 @@ async fn attach_passes_input_and_output_as_the_manifest_has_them() {
 
 #[tokio::test]
 async fn images_are_loaded_and_listed() {
-    let (fake, dir) = (fake().await, tempfile::tempdir().unwrap());
+    let fake = fake().await;
+    let dir = tempfile::tempdir().unwrap();
     let path = file(dir.path(), "image.tar", &"z".repeat(1 << 20));
     let loaded = minictl(
         &fake,
@@ -586,7 +596,8 @@ async fn nodes_are_cordoned_and_given_back() {
 
 #[tokio::test]
 async fn contexts_are_kept_in_the_file() {
-    let (fake, dir) = (fake().await, tempfile::tempdir().unwrap());
+    let fake = fake().await;
+    let dir = tempfile::tempdir().unwrap();
     fake.put(running("a"));
     let config = dir.path().join("sub/config.yaml").display().to_string();
     let run = |words: &[&str], server: Option<&str>| {

@@ -71,7 +71,8 @@ async fn make_ready(fake: &Fake, name: &str, pods: u8) {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn up_keeps_the_order_changes_only_its_own_and_down_keeps_the_data() {
-    let (fake, dir) = (fake().await, project(SHOP));
+    let fake = fake().await;
+    let dir = project(SHOP);
     put(&fake, "{apiVersion: v1, kind: ConfigMap, metadata: {name: other, namespace: shop}}");
     let stuck = compose(&fake, &dir, "up --wait-timeout=1s").await;
     assert!(
@@ -143,7 +144,8 @@ async fn up_changes_nothing_if_a_check_fails() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_failed_release_shows_its_last_lines_and_gets_another_try() {
-    let (fake, dir) = (fake().await, project(SHOP));
+    let fake = fake().await;
+    let dir = project(SHOP);
     fake.log(&format!("shop/db-1/{}", releases::LAST_LINES), "no space\u{1b}\n");
     let verdict = json!({"phase": "Failed", "cause": "it crashed", "failedPod": {"name": "db-1", "container": "db"}});
     let annotations = json!({releases::ENFORCED: "true", releases::RECORD: verdict.to_string()});
@@ -161,7 +163,8 @@ async fn a_failed_release_shows_its_last_lines_and_gets_another_try() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_built_image_is_pinned_and_loaded_only_if_the_cluster_lacks_it() {
-    let (fake, dir) = (fake().await, project("name: shop\nservices: {web: {build: ., image: app}}"));
+    let fake = fake().await;
+    let dir = project("name: shop\nservices: {web: {build: ., image: app}}");
     let id = format!("sha256:{}", "1".repeat(64));
     let mut image = ClusterImage::new("app");
     image.status.versions.push(ImageVersion {
@@ -198,7 +201,8 @@ async fn a_built_image_is_pinned_and_loaded_only_if_the_cluster_lacks_it() {
 async fn config_needs_no_cluster_and_apply_points_to_up() {
     let dir = project(SHOP);
     let run = |words: &[&str]| ran(command("no server", words).current_dir(&dir).output().expect("minictl starts"));
-    let (hidden, shown) = (run(&["compose", "config"]), run(&["compose", "config", "--show-secrets"]));
+    let hidden = run(&["compose", "config"]);
+    let shown = run(&["compose", "config", "--show-secrets"]);
     // The value of PASSWORD in base64.
     assert!(
         !ok(&hidden).contains("c2VzYW1l")

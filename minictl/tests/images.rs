@@ -22,7 +22,8 @@ fn saved(top: &str) -> Vec<u8> {
 }
 
 fn summary(older_nodes: &[&str]) -> ClusterImageLoadSummary {
-    let (name, keepers) = ("web:1".to_owned(), vec!["node-a".to_owned()]);
+    let name = "web:1".to_owned();
+    let keepers = vec!["node-a".to_owned()];
     let images = vec![ImageInfo { names: vec![name.clone()], ..Default::default() }];
     ClusterImageLoadSummary {
         images: vec![cluster_image_load_summary::Image { name, keepers, ..Default::default() }],

@@ -44,7 +44,8 @@ async fn port_forward_ends_with_its_pod() {
         let words = ["port-forward", "pod/web", "--address=127.0.0.1,::1", "0:echo"];
         let mut child = Running(command(&fake.url(), &words).spawn().expect("minictl starts"));
         let mut lines = BufReader::new(child.0.stdout.take().expect("piped")).lines().map(|line| line.expect("UTF-8"));
-        let (first, second) = (lines.next().expect("a line"), lines.next().expect("a line"));
+        let first = lines.next().expect("a line");
+        let second = lines.next().expect("a line");
         let port = |line: &str, host: &str| {
             let port =
                 line.strip_prefix(&format!("Forwarding from {host}:")).and_then(|line| line.strip_suffix(" -> 7"));
@@ -151,7 +152,8 @@ async fn commands_wait_for_a_pod_that_starts() {
 
 #[tokio::test]
 async fn exec_takes_a_manifest_and_can_be_quiet() {
-    let (fake, dir) = (fake().await, tempfile::tempdir().unwrap());
+    let fake = fake().await;
+    let dir = tempfile::tempdir().unwrap();
     fake.put(running("a"));
     let path = file(
         dir.path(),
@@ -325,7 +327,8 @@ async fn a_drain_ends_when_no_pod_is_left() {
 
 #[tokio::test]
 async fn objects_are_changed_without_their_manifests() {
-    let (fake, dir) = (fake().await, tempfile::tempdir().unwrap());
+    let fake = fake().await;
+    let dir = tempfile::tempdir().unwrap();
     fake.put(running("a"));
     let labels = async || fake_pod(&fake, "a").await.meta().labels.clone();
     assert_eq!(ok(&minictl(&fake, &["label", "pod", "a", "app=web", "tier=front"]).await), "pod/a labeled\n");
@@ -390,7 +393,8 @@ async fn objects_are_changed_without_their_manifests() {
 
 #[tokio::test]
 async fn an_object_is_edited() {
-    let (fake, dir) = (fake().await, tempfile::tempdir().unwrap());
+    let fake = fake().await;
+    let dir = tempfile::tempdir().unwrap();
     let mut map = ConfigMap { data: [("colour".into(), "red".into())].into(), ..ConfigMap::default() };
     (map.meta_mut().name, map.meta_mut().namespace) = ("settings".into(), "default".into());
     fake.put(map);
@@ -472,7 +476,8 @@ async fn events_are_of_an_object_or_of_a_type() {
 
 #[tokio::test]
 async fn copies_begin_at_the_working_directory_and_again_when_they_broke() {
-    let (fake, dir) = (fake().await, tempfile::tempdir().unwrap());
+    let fake = fake().await;
+    let dir = tempfile::tempdir().unwrap();
     fake.put(running("a"));
     let path = file(dir.path(), "f", "content");
     ok(&minictl(&fake, &["cp", "--no-preserve", &path, "a:tmp/x"]).await);

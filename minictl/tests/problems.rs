@@ -74,7 +74,8 @@ async fn no_problems_is_said_only_when_that_is_known() {
         (two_problems(), "shop\\u{7}\n", 1),
     ] {
         fake.put_problems(list);
-        let (plain, checked) = (minictl(&fake, &["problems"]).await, minictl(&fake, &["problems", "--check"]).await);
+        let plain = minictl(&fake, &["problems"]).await;
+        let checked = minictl(&fake, &["problems", "--check"]).await;
         assert!(ok(&plain).ends_with(end), "{}", plain.stdout);
         let printed = if code == 0 { "" } else { &plain.stdout };
         assert_eq!((checked.code, &*checked.stdout, &*checked.stderr), (Some(code), printed, ""));

@@ -26,7 +26,8 @@ async fn measure(pods: usize) {
     node.start(&[]);
     let session = || (node.api.sessions() >= 1).then_some(());
     node.api.wait_for("a session", session, || node.agent_log()).await;
-    let (mut starts, mut ends) = (Vec::new(), Vec::new());
+    let mut starts = Vec::new();
+    let mut ends = Vec::new();
     for number in 0..pods {
         let uid = format!("uid-bench-{number}");
         let pod = scripts(

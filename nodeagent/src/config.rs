@@ -353,7 +353,8 @@ impl Config {
     /// # Errors
     /// When the low threshold is not below the high one.
     pub fn image_rules(&self) -> Result<gc::Policy, String> {
-        let (high, low) = (self.image_gc_high_threshold, self.image_gc_low_threshold);
+        let high = self.image_gc_high_threshold;
+        let low = self.image_gc_low_threshold;
         if low >= high {
             return Err(format!("--image-gc-low-threshold: {low}, want less than the high threshold of {high}"));
         }

@@ -96,7 +96,8 @@ impl Housekeeper {
 
     /// Measures the node and sets its conditions. Returns the threshold for which the node has to act, if any.
     fn measure(&mut self) -> Option<CrossedThreshold> {
-        let (rules, kept_logs) = (&self.settings.eviction, &self.host.kept_logs);
+        let rules = &self.settings.eviction;
+        let kept_logs = &self.host.kept_logs;
         let mut values = signals(&self.settings.data_dir);
         // The logs of gone pods go first, and in the same round. So new ones cannot put off an eviction.
         if eviction::is_disk_short(rules, &values) && kept_logs.give_up(Timers::now()) {
@@ -209,7 +210,8 @@ impl Housekeeper {
 
     /// Measures the pod's disk use.
     fn disk_use(&self, uid: &Uid, pod: &Pod) -> DiskUse {
-        let (paths, logs) = (self.host.paths.pod(uid), self.host.paths.logs_of(pod, uid));
+        let paths = self.host.paths.pod(uid);
+        let logs = self.host.paths.logs_of(pod, uid);
         let mut all = Usage::default();
         let mut add_to_total = |usage: Usage| {
             all = all.and(usage);

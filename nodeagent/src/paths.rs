@@ -252,7 +252,8 @@ impl Paths {
     /// The directory with a pod's logs: `<namespace>_<name>_<uid>`.
     #[must_use]
     pub fn logs_of(&self, pod: &Pod, uid: &Uid) -> PathBuf {
-        let (namespace, name) = (pod.namespace(), pod.name());
+        let namespace = pod.namespace();
+        let name = pod.name();
         // The uid alone identifies the pod. The names are there for people, and the pod's name is cut to the space that
         // is left.
         let room = MAX_NAME_BYTES.saturating_sub(namespace.len() + uid.0.len() + "__".len());
@@ -381,7 +382,8 @@ mod tests {
             dir.file_name().expect("a name").to_string_lossy().into_owned()
         };
         assert_eq!(logs("ns", "web", "u"), "ns_web_u");
-        let (namespace, uid) = ("n".repeat(63), "0b9d3a55-7a47-4a35-9d52-7a2c9a0a6f0e");
+        let namespace = "n".repeat(63);
+        let uid = "0b9d3a55-7a47-4a35-9d52-7a2c9a0a6f0e";
         let longest = logs(&namespace, &"p".repeat(253), uid);
         assert_eq!((longest.len(), longest.rsplit('_').next()), (255, Some(uid)));
     }

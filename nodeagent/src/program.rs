@@ -189,7 +189,8 @@ async fn run(mut config: Config, has_servers: bool) -> Result<(), String> {
 /// get them.
 async fn log_in(config: &Config) -> Result<Option<DaemonLogin>, String> {
     let hostname = nix::unistd::gethostname().map_err(|error| format!("read the host name: {error}"))?;
-    let (path, name) = (config.login_path(), config.node_name(&hostname.to_string_lossy()));
+    let path = config.login_path();
+    let name = config.node_name(&hostname.to_string_lossy());
     let token = config.join.as_ref().map(|token| at_servers(token, Some(&config.server)));
     DaemonLogin::open(&path, token.as_ref(), &name).await.map_err(|error| report::chain(&error))
 }

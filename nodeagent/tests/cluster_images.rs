@@ -31,7 +31,8 @@ fn rootfs(version: &str) -> (Vec<u8>, ImageBlob) {
 
 /// Sends a request with its data. Returns the agent's frames, and the code of their end.
 async fn ask(node: &Node, request: Request, data: &[u8]) -> (Vec<Frame>, Code) {
-    let (mut tunnel, mut frames) = (node.api.open("", request).await, Vec::new());
+    let mut tunnel = node.api.open("", request).await;
+    let mut frames = Vec::new();
     for piece in data.chunks(100_000) {
         tunnel.send(Frame::Data(piece.to_vec().into())).await;
     }
@@ -81,7 +82,8 @@ fn blob_file(node: &Node, blob: &ImageBlob) -> std::path::PathBuf {
 #[test]
 fn a_keeper_holds_its_blobs_until_the_cluster_removes_them() {
     on_a_node(|| async {
-        let (node, archive) = (Node::with_agent().await, rootfs("first\n"));
+        let node = Node::with_agent().await;
+        let archive = rootfs("first\n");
         let (bytes, blob) = &archive;
         let send = ImageWork::Send(vec![blob.clone()]).to_request();
         assert_eq!(ask(&node, send.clone(), &[]).await, (vec![], Code::NotFound));
@@ -115,7 +117,8 @@ fn a_keeper_holds_its_blobs_until_the_cluster_removes_them() {
 #[test]
 fn a_pod_waits_for_a_keeper_and_gets_the_version_that_it_names() {
     on_a_node(|| async {
-        let (node, archives) = (Node::with_agent().await, [rootfs("first\n"), rootfs("second\n")]);
+        let node = Node::with_agent().await;
+        let archives = [rootfs("first\n"), rootfs("second\n")];
         let first = ImageVersion { current: false, ..upload(&node, &archives[0], 1).await };
         let second = upload(&node, &archives[1], 2).await;
         for (_, blob) in &archives {

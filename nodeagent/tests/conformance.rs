@@ -18,7 +18,8 @@ struct Row {
 fn row(number: usize, block: &str) -> Row {
     let (title, rest) = block.split_once('\n').expect("a title");
     let (input, expected) = rest.split_once(">>>\n").unwrap_or_else(|| panic!("{title}: what does it say?"));
-    let (name, uid) = (format!("row-{number:02}"), format!("uid-row-{number:02}"));
+    let name = format!("row-{number:02}");
+    let uid = format!("uid-row-{number:02}");
     let mut yaml = format!(
         "apiVersion: v1\nkind: Pod\nmetadata: {{name: {name}, labels: {{of: the row}}, annotations: {{note: 'a \"word\"'}}}}\nspec:\n  \
          restartPolicy: Never\n  terminationGracePeriodSeconds: 0\n"

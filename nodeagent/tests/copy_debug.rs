@@ -21,7 +21,8 @@ fn part(part: Part) -> Frame {
 }
 
 fn entry(path: &str, kind: Kind, link: &str) -> Part {
-    let (path, link) = (path.as_bytes().to_vec().into(), link.as_bytes().to_vec().into());
+    let path = path.as_bytes().to_vec().into();
+    let link = link.as_bytes().to_vec().into();
     Part::Entry(CopyEntry { path, kind: kind.into(), mode: 0o640, uid: 1234, gid: 2345, link, ..CopyEntry::default() })
 }
 
@@ -31,7 +32,8 @@ fn data(text: &str) -> Part {
 
 /// Copies a path out of a container. Returns the received parts and the final message.
 async fn copy_out(node: &Node, uid: &str, container: &str, path: &str) -> (Vec<Part>, String) {
-    let (container, path) = (container.to_owned(), path.as_bytes().to_vec().into());
+    let container = container.to_owned();
+    let path = path.as_bytes().to_vec().into();
     let mut tunnel = node.api.open(uid, Request::Copy(CopyStart { container, path, ..CopyStart::default() })).await;
     let mut parts = Vec::new();
     loop {
@@ -54,7 +56,8 @@ async fn copy_in(node: &Node, uid: &str, (container, path, name): (&str, &str, &
         ..CopyStart::default()
     };
     let mut tunnel = node.api.open(uid, Request::Copy(start)).await;
-    let (mut unconfirmed_bytes, mut done) = (0_usize, false);
+    let mut unconfirmed_bytes = 0_usize;
+    let mut done = false;
     let mut parts = parts.into_iter().map(part).peekable();
     loop {
         while unconfirmed_bytes < CREDIT

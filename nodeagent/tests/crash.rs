@@ -195,7 +195,8 @@ fn an_agent_that_dies_at_a_hook_runs_it_again_and_restarts_nothing() {
                 let command = vec!["sh".into(), "-c".into(), format!("echo {word} >> /v/hooks")];
                 Some(LifecycleHandler { exec: Some(ExecAction { command }), ..LifecycleHandler::default() })
             };
-            let (post_start, pre_stop) = (hook("post"), hook("pre"));
+            let post_start = hook("post");
+            let pre_stop = hook("pre");
             let lifecycle = Lifecycle { post_start, pre_stop, ..Lifecycle::default() };
             pod.spec_mut().containers[0].lifecycle = Some(Box::new(lifecycle));
             node.api.put(pod).await;

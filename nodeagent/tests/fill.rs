@@ -66,7 +66,8 @@ spec:
         let waits =
             |status: &PodStatus| status.container_statuses.first().and_then(waiting_reason) == Some(AWAITS_UPLOAD);
         node.wait(UID, "the wait for an upload", waits).await;
-        let (top, end) = (entry("", Kind::Directory), Part::Complete(true));
+        let top = entry("", Kind::Directory);
+        let end = Part::Complete(true);
         assert!(upload(&node, "bin", vec![]).await.expect_err("refused").contains("has no Upload"));
         let broken = vec![top.clone(), entry("half", Kind::File), entry("../out", Kind::File)];
         assert!(upload(&node, "site", broken).await.expect_err("refused").contains("leads out"));

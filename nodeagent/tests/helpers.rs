@@ -55,7 +55,8 @@ fn an_agent_that_dies_in_a_hand_over_starts_each_version_once() {
         node.api.put(pod.clone()).await;
         node.wait_running(UID).await;
         let app = node.pid(UID, "app");
-        let (run_dir, data_dir) = (node.run_dir().join("pods").join(UID), node.data_dir().join("pods").join(UID));
+        let run_dir = node.run_dir().join("pods").join(UID);
+        let data_dir = node.data_dir().join("pods").join(UID);
         let starts = || std::fs::read_to_string(data_dir.join("volumes/v/ran")).unwrap_or_default();
         let mut wanted_starts = "0 ".to_owned();
         survive_until(&mut node, |_| starts() == wanted_starts).await;

@@ -302,7 +302,8 @@ fn a_pull_that_takes_its_time_says_how_far_it_is() {
         node.api.wait_for("the next spare", || (spares() > before).then_some(()), || node.agent_log()).await;
         assert!(node.api.told("uid-slow", "Pulled").is_empty(), "the pull is under way");
 
-        let (mut progress_reports, mut present) = (Vec::new(), Vec::new());
+        let mut progress_reports = Vec::new();
+        let mut present = Vec::new();
         loop {
             match tunnel.next().await {
                 Some(Frame::Pulling(progress)) => progress_reports.push((progress.bytes, progress.of_bytes)),
@@ -339,7 +340,8 @@ fn a_pull_that_takes_its_time_says_how_far_it_is() {
 #[test]
 fn a_pull_on_request_is_refused_with_the_reason_and_ends_with_who_asked() {
     on_a_node(|| async {
-        let (liar, registry) = (slow_image(), Registry::closed());
+        let liar = slow_image();
+        let registry = Registry::closed();
         registry.push_as(&images()[0], "team/busybox:1", &["--dest-creds=user:word"]);
         let mut node = Node::new().await;
         node.flags.extend([&liar.host, &registry.host].map(|host| format!("--registry-http={host}")));

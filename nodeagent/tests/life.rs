@@ -130,7 +130,8 @@ fn ends_are_in_order_and_within_the_grace() {
         let sidecar = |name: &str| {
             format!("trap 'echo {name} >> /v/order; cat /v/order; exit 0' TERM; while :; do sleep 0.05; done")
         };
-        let (one, two) = (sidecar("one"), sidecar("two"));
+        let one = sidecar("one");
+        let two = sidecar("two");
         node.api
             .put(scripts("uid-order", "Always", 20, &[("s:one", &one), ("s:two", &two), ("a:app", handles_term)]))
             .await;
@@ -273,7 +274,8 @@ fn a_pod_begins_anew_in_its_sandbox_when_a_rule_says_so() {
         let beside = |status: &PodStatus| ended("quick")(status) && running(container(status, "worker")).is_some();
         let first = node.wait(uid, "quick's end beside the worker", beside).await;
         assert_eq!(first.phase, "Running");
-        let (pause, volume) = (node.pause_pid(uid), node.data_dir().join("pods").join(uid).join("volumes/v"));
+        let pause = node.pause_pid(uid);
+        let volume = node.data_dir().join("pods").join(uid).join("volumes/v");
         std::fs::write(volume.join("go"), b"").expect("tell it");
         let again = |status: &PodStatus| {
             let all =

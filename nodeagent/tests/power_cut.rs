@@ -27,7 +27,8 @@ const STATE_DIR: &str = "/power";
 
 /// Writes a file so that it survives a power cut.
 fn write_durably(name: &str, bytes: &[u8]) {
-    let (draft, target) = (Path::new(STATE_DIR).join("draft"), Path::new(STATE_DIR).join(name));
+    let draft = Path::new(STATE_DIR).join("draft");
+    let target = Path::new(STATE_DIR).join(name);
     let mut file = std::fs::File::create(&draft).expect("create");
     file.write_all(bytes).and_then(|()| file.sync_all()).expect("write");
     std::fs::rename(&draft, &target).expect("rename");

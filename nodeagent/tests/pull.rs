@@ -92,7 +92,8 @@ async fn images_come_from_a_real_registry_by_tag_and_digest_and_share_layers() {
         pull(&puller, &names[0]),
         pull(&puller, &names[1])
     );
-    let (busybox, toolbox) = (a.expect("pulled"), b.expect("pulled"));
+    let busybox = a.expect("pulled");
+    let toolbox = b.expect("pulled");
     assert_eq!(c.expect("pulled").id, busybox.id);
     assert_eq!(d.expect("pulled").id, toolbox.id);
     assert_eq!(toolbox.layers[0], busybox.layers[0], "the images share a layer");
@@ -171,7 +172,8 @@ async fn mirrors_are_asked_first_and_the_registry_hears_what_they_said() {
 #[tokio::test(flavor = "multi_thread")]
 async fn one_mirror_serves_several_registries() {
     let ((_one, one), (_other, other)) = (unused_address(), unused_address());
-    let (mut answers, mut layers) = (BTreeMap::new(), Vec::new());
+    let mut answers = BTreeMap::new();
+    let mut layers = Vec::new();
     for registry in [&one, &other] {
         let (of_this, _, layer) = image(registry.as_bytes());
         layers.push(digest(&layer));
@@ -201,7 +203,8 @@ fn trust(dir: &Path, host: &str, from: &Path, files: &[(&str, &str)]) {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_registry_over_tls_is_one_that_its_operator_trusts() {
-    let (keys, certs) = (certificates(), tempfile::tempdir().expect("a directory"));
+    let keys = certificates();
+    let certs = tempfile::tempdir().expect("a directory");
     let registry = Registry::with_tls(keys.path(), None);
     registry.push(&archive("busybox"), "a/busybox:1");
     let dir = tempfile::tempdir().expect("a directory");
@@ -248,7 +251,8 @@ async fn a_registry_over_tls_is_one_that_its_operator_trusts() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_registry_may_have_signed_its_certificate_itself() {
-    let (keys, certs) = (self_signed(), tempfile::tempdir().expect("a directory"));
+    let keys = self_signed();
+    let certs = tempfile::tempdir().expect("a directory");
     let registry = Registry::with_tls(keys.path(), None);
     registry.push(&archive("busybox"), "a/busybox:1");
     let dir = tempfile::tempdir().expect("a directory");
@@ -285,7 +289,8 @@ async fn a_registry_on_this_machine_needs_no_tls() {
 /// connection's task ends, and the pull then reports a timeout. The agent's next pull has the right error.
 #[tokio::test]
 async fn a_node_shows_the_certificate_that_a_registry_wants() {
-    let (keys, certs) = (certificates(), tempfile::tempdir().expect("a directory"));
+    let keys = certificates();
+    let certs = tempfile::tempdir().expect("a directory");
     let registry = Registry::with_tls(keys.path(), Some("ca.pem"));
     let dir = tempfile::tempdir().expect("a directory");
     let registries = Registries { certs_dir: certs.path().to_owned(), ..Registries::default() };
@@ -310,7 +315,8 @@ async fn a_node_shows_the_certificate_that_a_registry_wants() {
 #[test]
 fn a_pod_waits_until_its_registry_is_trusted() {
     on_a_node(|| async {
-        let (keys, certs) = (certificates(), tempfile::tempdir().expect("a directory"));
+        let keys = certificates();
+        let certs = tempfile::tempdir().expect("a directory");
         let registry = Registry::with_tls(keys.path(), None);
         registry.push(&archive("busybox"), "a/busybox:1");
         let mut node = Node::new().await;
@@ -580,7 +586,8 @@ async fn a_layer_that_a_pull_counts_on_stays_until_it_is_done() {
         let (store, puller) = new_puller(dir.path(), &liar.host);
         let [first, second] = ["1", "2"].map(|tag| format!("{}/a/b:{tag}", liar.host));
         pull(&puller, &first).await.expect("pulled");
-        let (progress, no_credentials) = (Progress::default(), Keyring::default());
+        let progress = Progress::default();
+        let no_credentials = Keyring::default();
         let (outcome, ()) = tokio::join!(puller.pull(&second, &no_credentials, &progress), async {
             let began = Instant::now();
             // When the first bytes arrive, the pull has already decided which layers to fetch.
@@ -632,7 +639,8 @@ fn an_image_that_goes_while_its_registry_is_asked_comes_again() {
         let slow = Answer::Slowly(manifest, 8, Duration::from_secs(1));
         answers.insert("/v2/a/b/manifests/1".to_owned(), slow);
         let liar = Liar::start(answers);
-        let (uid, image) = ("uid-again", format!("{}/a/b:1", liar.host));
+        let uid = "uid-again";
+        let image = format!("{}/a/b:1", liar.host);
         let mut node = Node::new().await;
         let named = LoadOptions { name: Some(image.clone()), ..LoadOptions::default() };
         store(&node.data_dir()).load(&archive("busybox"), &named).expect("load");
@@ -751,7 +759,8 @@ async fn of_several_credentials_for_a_registry_the_one_that_opens_is_found_and_r
     let liar = Liar::start(answers);
     let dir = tempfile::tempdir().expect("a directory");
     let (store, puller) = puller(dir.path(), &liar.host);
-    let (host, reference) = (&liar.host, format!("{}/a/b:1", liar.host));
+    let host = &liar.host;
+    let reference = format!("{}/a/b:1", liar.host);
     let keys = |entries: &[(&str, &str)]| {
         let entries: Vec<String> = entries
             .iter()
@@ -918,7 +927,8 @@ async fn nothing_that_a_registry_does_goes_on_for_ever() {
     let (good, manifest, layer_bytes) = image(b"hello");
     let config = config_of(&[&layer_bytes], "");
     let url_path = |kind: &str, digest: &dyn std::fmt::Display| format!("/v2/a/b/{kind}/{digest}");
-    let (tag, layer_at) = ("/v2/a/b/manifests/1".to_owned(), url_path("blobs", &digest(&layer_bytes)));
+    let tag = "/v2/a/b/manifests/1".to_owned();
+    let layer_at = url_path("blobs", &digest(&layer_bytes));
     let bearer = || Answer::Unauthorized("Bearer realm=\"http://HOST/token\",service=\"x\"".to_owned());
     let manifest_with = |sizes: (u64, u64), count: usize| {
         Answer::Body(MANIFEST, manifest_of(&config, sizes.0, &vec![(digest(&layer_bytes), sizes.1); count]))
@@ -1067,7 +1077,9 @@ async fn a_layer_that_another_pull_fetches_counts_as_well() {
     let dir = tempfile::tempdir().expect("a directory");
     let (_, puller) = puller(dir.path(), &liar.host);
     let reference = format!("{}/a/b:1", liar.host);
-    let (one, two, none) = (Progress::default(), Progress::default(), Keyring::default());
+    let one = Progress::default();
+    let two = Progress::default();
+    let none = Keyring::default();
     let ((first, second), between) = tokio::join!(
         async { tokio::join!(puller.pull(&reference, &none, &one), puller.pull(&reference, &none, &two)) },
         async {
@@ -1135,7 +1147,8 @@ async fn a_registry_that_fails_for_a_moment_is_asked_again() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_pull_goes_on_where_the_failed_one_before_it_was() {
     const CUT: usize = 600_000;
-    let (small, large) = (layer(b"small"), layer(&vec![7; 1 << 20]));
+    let small = layer(b"small");
+    let large = layer(&vec![7; 1 << 20]);
     let config = config_of(&[&small, &large], "");
     let layers = [&small, &large].map(|layer| (digest(layer), layer.len() as u64));
     let manifest = manifest_of(&config, config.len() as u64, &layers);
@@ -1157,8 +1170,9 @@ async fn a_pull_goes_on_where_the_failed_one_before_it_was() {
     ]));
     let dir = tempfile::tempdir().expect("a directory");
     let (store, puller) = puller(dir.path(), &liar.host);
-    let (reference, progress, no_credentials) =
-        (format!("{}/a/b:1", liar.host), Progress::default(), Keyring::default());
+    let reference = format!("{}/a/b:1", liar.host);
+    let progress = Progress::default();
+    let no_credentials = Keyring::default();
     let all = (small.len() + large.len()) as u64;
     let (first, ()) = tokio::join!(puller.pull(&reference, &no_credentials, &progress), async {
         let began = Instant::now();
@@ -1181,14 +1195,16 @@ async fn a_registry_that_takes_its_time_holds_up_no_other() {
     let (good, _, layer_bytes) = image(b"hello");
     let mut slow = good.clone();
     slow.insert(format!("/v2/a/b/blobs/{}", digest(&layer_bytes)), Answer::Hangs(layer_bytes));
-    let (slow, honest) = (Liar::start(slow), Liar::start(good));
+    let slow = Liar::start(slow);
+    let honest = Liar::start(good);
     let dir = tempfile::tempdir().expect("a directory");
     let plain_http = vec![slow.host.clone(), honest.host.clone()];
     let idle_timeout = Duration::from_secs(60);
     let puller =
         Arc::new(Puller::new(store(dir.path()), Registries { plain_http, idle_timeout, ..Registries::default() }));
     let stuck = tokio::spawn({
-        let (puller, reference) = (puller.clone(), format!("{}/a/b:1", slow.host));
+        let puller = puller.clone();
+        let reference = format!("{}/a/b:1", slow.host);
         async move { pull(&puller, &reference).await.map(drop) }
     });
     // Wait for the requests for the manifest, the config and the layer, which never arrives completely.

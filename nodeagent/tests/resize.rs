@@ -100,7 +100,8 @@ fn a_limit_below_what_is_in_use_waits_and_kills_nothing() {
         node.api.put(pod.clone()).await;
         node.wait_running(uid).await;
         node.wait_log(uid, "app", "held").await;
-        let (before, pid) = (node.processes(uid), node.pid(uid, "app"));
+        let before = node.processes(uid);
+        let pid = node.pid(uid, "app");
         node.api.put(resized(&pod, requirements("2", "20Mi"))).await;
         let status = node
             .wait(uid, "a change that cannot be carried out", |status| {
@@ -187,7 +188,8 @@ fn a_container_that_wants_a_restart_for_it_gets_one() {
         pod.spec_mut().containers[1].resources = requirements("100m", "16Mi");
         node.api.put(pod.clone()).await;
         node.wait_running(uid).await;
-        let (before, pid) = (node.processes(uid), node.pid(uid, "app"));
+        let before = node.processes(uid);
+        let pid = node.pid(uid, "app");
         node.wait_trap(uid, "app").await;
         let faster = resized(&pod, requirements("200m", "32Mi"));
         node.api.put(faster.clone()).await;
@@ -218,7 +220,8 @@ fn exit_codes_decide_by_the_restart_rules() {
         let node = Node::with_agent().await;
         let uid = "uid-rules";
         let count = |then: &str| format!("echo x >> /v/$0; n=$(wc -l < /v/$0); {then}");
-        let (again, done) = (count("[ $n -lt 3 ] && exit 42; exit 7"), count("exit 42"));
+        let again = count("[ $n -lt 3 ] && exit 42; exit 7");
+        let done = count("exit 42");
         let mut pod = scripts(
             uid,
             "Never",

@@ -144,7 +144,8 @@ fn compare(case: &str, ours: &Sections, theirs: &Sections) {
     assert_eq!(hidden(ours), hidden(theirs), "{case}");
     assert!(ours.lines("hidden").contains(&"/proc/interrupts 0"), "{case}");
 
-    let (ours, theirs) = (ours.mounts(), theirs.mounts());
+    let ours = ours.mounts();
+    let theirs = theirs.mounts();
     for (mount_point, (kind, flags)) in &theirs {
         match ours.get(mount_point) {
             // Our containers lack the controllers that limit nothing in a pod. The controllers that programs look for
@@ -193,7 +194,8 @@ struct Sections(BTreeMap<String, Vec<String>>);
 
 impl Sections {
     fn parse(text: &str) -> Self {
-        let (mut sections, mut name) = (BTreeMap::<String, Vec<String>>::new(), String::new());
+        let mut sections = BTreeMap::<String, Vec<String>>::new();
+        let mut name = String::new();
         for line in text.lines() {
             match line.strip_prefix("# ") {
                 Some(next) => {
@@ -274,6 +276,7 @@ fn runc(node: &Node, case: &Case, script: &str, limits: &Value) -> String {
     }
     config["linux"]["cgroupsPath"] = json!(format!("/{}/runc", node.cgroup_root));
     std::fs::write(&file, config.to_string()).expect("written");
-    let (state, id) = (format!("{bundle}/state"), format!("minipod-test-{}-{}", std::process::id(), case.name));
+    let state = format!("{bundle}/state");
+    let id = format!("minipod-test-{}-{}", std::process::id(), case.name);
     run("runc", &["--root", &state, "run", "--bundle", &bundle, &id])
 }

@@ -76,7 +76,8 @@ fn the_spare_serves_pods_of_every_kind() {
         for pod in pods {
             let spare = wait_spare(&node).await;
             let uid = pod.metadata.as_ref().expect("metadata").uid.clone();
-            let (node_net, node_ipc) = (uid == "uid-node-net", uid == "uid-node-ipc");
+            let node_net = uid == "uid-node-net";
+            let node_ipc = uid == "uid-node-ipc";
             node.api.put(pod).await;
             let status = node.wait_running(&uid).await;
             assert_eq!(node.shim_pid(&uid), spare, "{uid}");

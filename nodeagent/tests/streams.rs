@@ -23,7 +23,8 @@ async fn input(tunnel: &Tunnel, frame: exec_frame::Frame) {
 
 /// Reads to the end. Returns stdout, stderr, and the exit code or error.
 async fn output(tunnel: &mut Tunnel) -> (String, String, Result<i32, String>) {
-    let (mut stdout, mut stderr) = (Vec::new(), Vec::new());
+    let mut stdout = Vec::new();
+    let mut stderr = Vec::new();
     let end = loop {
         match tunnel.next().await {
             Some(Frame::Exec(ExecFrame { frame: Some(frame) })) => match frame {
@@ -189,7 +190,8 @@ fn a_request_waits_until_a_new_agent_has_met_the_pod() {
 async fn fill_buffers(tunnel: &mut Tunnel, input: impl Fn(Vec<u8>) -> Frame) {
     // Like an API server, send only a limited number of unconfirmed bytes. In the end, no more are confirmed.
     let pause = std::time::Duration::from_millis(500);
-    let (mut sent, mut confirmed) = (0_u64, 0_u64);
+    let mut sent = 0_u64;
+    let mut confirmed = 0_u64;
     loop {
         while sent - confirmed <= 180_000 {
             tunnel.send(input(vec![b'x'; 60_000])).await;
@@ -379,7 +381,8 @@ fn connections_reach_the_pods_localhost() {
         // Open many connections at the same time, several times. The server is in this test, because busybox' nc has a
         // listen queue of one and forks between two accepts. The kernel would drop connections that arrive in between,
         // and reset those that have already sent everything.
-        let (pause, requests) = (node.pause_pid(uid), std::sync::Arc::new(std::sync::atomic::AtomicUsize::new(0)));
+        let pause = node.pause_pid(uid);
+        let requests = std::sync::Arc::new(std::sync::atomic::AtomicUsize::new(0));
         let netns = minipod_nodeagent::net::Netns::of_pid(pause).expect("the pod's network");
         let listener = netns.run(|| std::net::TcpListener::bind("127.0.0.1:8082")).expect("enter").expect("listen");
         let served = requests.clone();
@@ -522,7 +525,8 @@ fn who_follows_a_log_too_slowly_is_told_how_much_was_missed() {
         // The client does not read while the container writes far more than the kept log files and all buffers can
         // hold.
         node.wait(uid, "its end", |status| status.phase == "Succeeded").await;
-        let (mut text, mut missed) = (Vec::new(), 0);
+        let mut text = Vec::new();
+        let mut missed = 0;
         loop {
             match tunnel.next().await {
                 Some(Frame::Data(data)) => text.extend_from_slice(&data),

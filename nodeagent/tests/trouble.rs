@@ -119,11 +119,13 @@ fn a_registry_is_asked_no_more_often_because_something_else_changes() {
             spec.containers[0].volume_mounts.push(mount);
             pod
         };
-        let (stuck, runs) = ("uid-stuck", "uid-runs");
+        let stuck = "uid-stuck";
+        let runs = "uid-runs";
         node.api.put(with_image_from(&registry, pod_with_map(stuck))).await;
         let fails = |status: &PodStatus| waiting_reason(container(status, "app")) == Some("ErrImagePull");
         node.wait(stuck, "no image", fails).await;
-        let (began, before) = (Instant::now(), registry.requests());
+        let began = Instant::now();
+        let before = registry.requests();
         node.api.put(pod_with_map(runs)).await;
         for colour in 1..=5 {
             node.api.put_source("settings", settings(colour)).await;
@@ -221,7 +223,8 @@ fn a_pod_whose_directories_were_made_in_part_leaves_none() {
         let session = || (node.api.sessions() > 0).then_some(());
         node.api.wait_for("the agent", session, || node.agent_log()).await;
         // The agent cannot create the pod's log directory, as if the disk were full.
-        let (logs, away) = (node.data_dir().join("logs"), node.data_dir().join("away"));
+        let logs = node.data_dir().join("logs");
+        let away = node.data_dir().join("away");
         std::fs::rename(&logs, &away).expect("put away");
         std::fs::write(&logs, b"").expect("in its place");
         node.api.put(scripts(uid, "Always", 0, &[("a:app", SLEEP)])).await;

@@ -112,7 +112,8 @@ fn root_of_a_pod_with_users_of_its_own_is_nobody_on_the_node() {
             assert_eq!(user, wanted, "{uid}");
         }
         let ranges = assigned_ranges(&node);
-        let (one, two) = (ranges["uid-one"], ranges["uid-two"]);
+        let one = ranges["uid-one"];
+        let two = ranges["uid-two"];
         assert!(one >= 65_536 && one.abs_diff(two) >= 65_536, "{ranges:?}");
         for (uid, first) in [("uid-one", one), ("uid-two", two)] {
             let volumes = node.data_dir().join("pods").join(uid).join("volumes");

@@ -20,7 +20,8 @@ struct Server {
 impl Server {
     fn start() -> Self {
         let listener = TcpListener::bind("127.0.0.1:0").expect("bind");
-        let (address, heads) = (listener.local_addr().expect("address"), Arc::<Mutex<Vec<String>>>::default());
+        let address = listener.local_addr().expect("address");
+        let heads = Arc::<Mutex<Vec<String>>>::default();
         let shared_heads = heads.clone();
         // This thread ends with the test's process.
         std::thread::spawn(move || {

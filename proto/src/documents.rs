@@ -35,7 +35,8 @@ impl Document {
             Some(Json::String(text)) => text,
             _ => String::new(),
         };
-        let (api_version, kind) = (text("apiVersion"), text("kind"));
+        let api_version = text("apiVersion");
+        let kind = text("kind");
         let metadata = fields.shift_remove("metadata").map(serde_json::from_value).transpose()?.flatten();
         let content = if fields.is_empty() { String::new() } else { Json::Object(fields).to_string() };
         Ok(Document { api_version, kind, metadata, content, collection: String::new() })

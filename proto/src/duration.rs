@@ -23,7 +23,8 @@ const NANOS: u128 = 1_000_000_000;
 /// With the text, and examples of the right form.
 pub fn parse(text: &str) -> Result<Duration, String> {
     let wrong = || format!("{text:?}: want a duration such as 500ms, 30s, 5m or 1h30m");
-    let (mut nanos, mut rest) = (0_u128, text);
+    let mut nanos = 0_u128;
+    let mut rest = text;
     loop {
         let end = rest.find(|c: char| !c.is_ascii_digit() && c != '.').unwrap_or(rest.len());
         let (number, after) = rest.split_at(end);

@@ -36,7 +36,8 @@ impl EncryptionStage {
     #[must_use]
     pub fn next_towards(self, goal: Self) -> Option<Self> {
         let position = |wanted: Self| Self::ALL.iter().position(|stage| *stage == wanted);
-        let (from, to) = (position(self)?, position(goal)?);
+        let from = position(self)?;
+        let to = position(goal)?;
         (from != to).then(|| Self::ALL[if from < to { from + 1 } else { from - 1 }])
     }
 

@@ -26,7 +26,8 @@ impl GonePodList {
     /// Sorts the pods, the newest first, and omits the oldest beyond [`LISTED_PODS`].
     pub fn shorten(&mut self) {
         self.pods.sort_by_cached_key(|pod| (Reverse(pod.ended_ms()), pod.uid.clone()));
-        let (before, mut counts) = (self.pods.len(), [0; 2]);
+        let before = self.pods.len();
+        let mut counts = [0; 2];
         self.pods.retain(|pod| {
             let count = &mut counts[usize::from(pod.has_failed)];
             *count += 1;
@@ -117,7 +118,8 @@ mod tests {
             (vec![container("app", run(None, "", true), None)], "", "exit code unknown"),
             (vec![stopped, restarted], "", "log: exit code 137 (OOMKilled) before the last restart"),
         ] {
-            let (reason, default_container) = (reason.to_owned(), "app".to_owned());
+            let reason = reason.to_owned();
+            let default_container = "app".to_owned();
             assert_eq!(GonePod { containers, reason, default_container, ..GonePod::default() }.ending(), expected);
         }
     }

@@ -117,7 +117,8 @@ pub fn set_unreachable(node: &mut Node, now: Time) {
     if unreachable(node).is_none() {
         let taints = &mut node.spec_mut().taints;
         taints.retain(|taint| taint.key != UNREACHABLE || taint.effect != NO_EXECUTE);
-        let (key, effect) = (UNREACHABLE.to_owned(), NO_EXECUTE.to_owned());
+        let key = UNREACHABLE.to_owned();
+        let effect = NO_EXECUTE.to_owned();
         taints.push(Taint { key, value: String::new(), effect, time_added: Some(now) });
     }
 }
@@ -243,7 +244,8 @@ pub fn is_stopped_by_shutdown(status: &PodStatus) -> bool {
 /// # Errors
 /// The reason why the pod does not move at all.
 pub fn leaves_at_shutdown(pod: &Pod, node: &Node, now: Time) -> Result<bool, Stays> {
-    let (key, effect) = (UNREACHABLE.to_owned(), NO_EXECUTE.to_owned());
+    let key = UNREACHABLE.to_owned();
+    let effect = NO_EXECUTE.to_owned();
     let taint = Taint { key, value: String::new(), effect, time_added: Some(now) };
     leaves_at(pod, node, &taint).map(|_| matches!(tolerance(pod, &taint), Some((0, _))))
 }

@@ -87,7 +87,8 @@ fn the_first_taint_that_is_not_tolerated_ends_a_pod() {
         ("a@0", tolerating("a", i64::MAX), 0, Some(("a", i32::MAX.into()))),
         ("a@100 b@120", tolerating("a", 30), 0, Some(("b", 120))),
     ] {
-        let (mut pod, node) = (new_pod("", &spec), tainted(taints));
+        let mut pod = new_pod("", &spec);
+        let node = tainted(taints);
         pod.status_mut().set_condition("PodScheduled", "True", "", "", at(bound));
         let found = eviction(&pod, &node).map(|(taint, at)| (taint.key.as_str(), at.seconds));
         assert_eq!(found, want, "{taints}, {spec}");

@@ -298,13 +298,15 @@ impl fmt::Display for Quantity {
             format => format,
         };
         if format == Format::BinarySi {
-            let (mut number, mut power) = (self.nanos / NANOS, 0);
+            let mut number = self.nanos / NANOS;
+            let mut power = 0;
             while number % 1024 == 0 && power < 6 {
                 (number, power) = (number / 1024, power + 1);
             }
             return write!(f, "{number}{}", ["", "Ki", "Mi", "Gi", "Ti", "Pi", "Ei"][power]);
         }
-        let (mut number, mut power) = (self.nanos, 0);
+        let mut number = self.nanos;
+        let mut power = 0;
         while number % 1000 == 0 && power < 9 {
             (number, power) = (number / 1000, power + 1);
         }

@@ -158,7 +158,9 @@ impl FailedPod {
     /// pod is gone.
     #[must_use]
     pub fn last_lines_request(&self, namespace: &str) -> LogsRequest {
-        let (namespace, pod, container) = (namespace.to_owned(), self.name.clone(), LAST_LINES.to_owned());
+        let namespace = namespace.to_owned();
+        let pod = self.name.clone();
+        let container = LAST_LINES.to_owned();
         LogsRequest { namespace, pod, container, ..LogsRequest::default() }
     }
 }

@@ -77,7 +77,9 @@ pub fn scheduled_requests(pod: &Pod) -> Result<Resources, ResourceError> {
 /// # Errors
 /// A quantity is invalid, or a sum is too large.
 pub fn scheduled_limits(pod: &Pod) -> Result<Resources, ResourceError> {
-    let (spec, status, with_spec) = (pod.spec(), pod.status(), is_feasible(pod));
+    let spec = pod.spec();
+    let status = pod.status();
+    let with_spec = is_feasible(pod);
     let all = limits_by(spec, &|container: &Container| {
         let found = container_status(status, &container.name).filter(|_| spec.helper(&container.name).is_none());
         let in_force = found.and_then(|found| found.resources.as_ref()).map(|all| &all.limits);

@@ -336,7 +336,8 @@ pub fn qos_class(spec: &PodSpec) -> Result<QosClass, ResourceError> {
         return Ok(QosClass::BestEffort);
     }
     let guaranteed = pairs.iter().all(|(requests, limits)| {
-        let (cpu, memory) = (limits.cpu_milli, limits.memory_bytes);
+        let cpu = limits.cpu_milli;
+        let memory = limits.memory_bytes;
         cpu > 0 && memory > 0 && requests.cpu_milli == cpu && requests.memory_bytes == memory
     });
     Ok(if guaranteed { QosClass::Guaranteed } else { QosClass::Burstable })

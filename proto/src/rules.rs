@@ -180,7 +180,8 @@ impl Spread {
         keys.dedup();
         let spec = &placement.spec;
         let selected = self.honor_affinity.then(|| {
-            let (node_selector, affinity) = (spec.node_selector.clone(), spec.affinity.clone());
+            let node_selector = spec.node_selector.clone();
+            let affinity = spec.affinity.clone();
             Placement::new(PodSpec { node_selector, affinity, ..PodSpec::default() })
         });
         let tolerating = self

@@ -121,8 +121,12 @@ fn parse_rfc3339(text: &str) -> Option<(i64, i32)> {
         digits.iter().try_fold(0i64, |sum, byte| byte.is_ascii_digit().then(|| sum * 10 + i64::from(byte - b'0')))
     };
     let expect_byte = |index: usize, allowed: &[u8]| bytes.get(index).filter(|byte| allowed.contains(byte)).map(|_| ());
-    let (year, month, day) = (number(0, 4)?, number(5, 7)?, number(8, 10)?);
-    let (hour, minute, second) = (number(11, 13)?, number(14, 16)?, number(17, 19)?);
+    let year = number(0, 4)?;
+    let month = number(5, 7)?;
+    let day = number(8, 10)?;
+    let hour = number(11, 13)?;
+    let minute = number(14, 16)?;
+    let second = number(17, 19)?;
     for (index, allowed) in [(4, &b"-"[..]), (7, b"-"), (10, b"Tt"), (13, b":"), (16, b":")] {
         expect_byte(index, allowed)?;
     }
@@ -158,7 +162,8 @@ fn parse_offset(text: &str) -> Option<i64> {
         [b'Z' | b'z'] => Some(0),
         [sign @ (b'+' | b'-'), h1, h2, b':', m1, m2] if [h1, h2, m1, m2].iter().all(|digit| digit.is_ascii_digit()) => {
             let two_digits = |tens: &u8, ones: &u8| i64::from(tens - b'0') * 10 + i64::from(ones - b'0');
-            let (hours, minutes) = (two_digits(h1, h2), two_digits(m1, m2));
+            let hours = two_digits(h1, h2);
+            let minutes = two_digits(m1, m2);
             let offset = hours * 3600 + minutes * 60;
             (hours < 24 && minutes < 60).then_some(if *sign == b'-' { -offset } else { offset })
         }

@@ -182,7 +182,8 @@ impl Requirement {
 
 impl fmt::Display for Requirement {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let (key, values) = (&self.key, self.values.join(","));
+        let key = &self.key;
+        let values = self.values.join(",");
         match (self.operator, self.values.len()) {
             (Operator::In, 1) => write!(f, "{key}={values}"),
             (Operator::NotIn, 1) => write!(f, "{key}!={values}"),
@@ -236,7 +237,8 @@ impl LabelSelector {
             requirements.push(Requirement::new(key, Operator::In, vec![value.clone()])?);
         }
         for expression in &message.match_expressions {
-            let (key, name) = (&expression.key, &expression.operator);
+            let key = &expression.key;
+            let name = &expression.operator;
             let operator = Operator::parse(name).filter(|operator| !matches!(operator, Operator::Gt | Operator::Lt));
             let operator =
                 operator.ok_or_else(|| SelectorError::Operator { key: key.clone(), operator: name.clone() })?;

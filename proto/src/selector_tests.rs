@@ -31,7 +31,8 @@ fn label_selectors_from_text() {
                     "{text}: the text form reads back"
                 );
                 for verdict in verdicts {
-                    let (yes, set) = (verdict.starts_with('+'), verdict.get(1..).unwrap());
+                    let yes = verdict.starts_with('+');
+                    let set = verdict.get(1..).unwrap();
                     assert_eq!(selector.matches(&labels(set)), yes, "{text} on {set}");
                     count += 1;
                 }

@@ -210,7 +210,8 @@ fn read(workload: &Object) -> Option<(Pod, WorkloadSpec)> {
     let template = spec.template.take().or(spec.job_template.take().and_then(|job| job.spec.template))?;
     let mut pod = Pod::try_from(manifest::from_value(Kind::Pod, template).ok()?).ok()?;
     let ObjectMeta { labels, annotations, .. } = std::mem::take(pod.meta_mut());
-    let (namespace, name) = (workload.meta().namespace.clone(), workload.meta().name.clone());
+    let namespace = workload.meta().namespace.clone();
+    let name = workload.meta().name.clone();
     *pod.meta_mut() = ObjectMeta { namespace, name, labels, annotations, ..ObjectMeta::default() };
     Some((pod, spec))
 }

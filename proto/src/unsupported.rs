@@ -253,7 +253,8 @@ spec:
     fn the_docs_have_this_table() {
         let file = concat!(env!("CARGO_MANIFEST_DIR"), "/../docs/reference/kubernetes-differences.md");
         let text = std::fs::read_to_string(file).expect("read the page");
-        let (begin, end) = ("<!-- unsupported:begin -->\n", "<!-- unsupported:end -->");
+        let begin = "<!-- unsupported:begin -->\n";
+        let end = "<!-- unsupported:end -->";
         let table = text.split_once(begin).and_then(|(_, rest)| rest.split_once(end)).map(|(table, _)| table);
         let table = table.expect("the marks are there");
         assert!(

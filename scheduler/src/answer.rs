@@ -172,7 +172,8 @@ impl Answering {
                 Progress::Done(Some(PodState::Placed(state))) => {
                     // The planner takes a pod for bound while its volumes are being made.
                     let state = if claims.is_empty() { state } else { claims };
-                    let (scheduler, summary) = (name.to_owned(), state.clone());
+                    let scheduler = name.to_owned();
+                    let summary = state.clone();
                     Message::Explanation(Explanation { scheduler, summary, state, ..Explanation::default() })
                 }
                 Progress::Done(Some(PodState::Waits(diagnosis))) => {
@@ -250,7 +251,8 @@ fn fit(planner: &mut Planner, name: &str, request: &FitRequest) -> Message {
     let copies = match usize::try_from(request.count) {
         Ok(copies) if (1..=MAX_COPIES).contains(&request.count) && !request.pods.is_empty() => copies,
         _ => {
-            let (count, pods) = (request.count, request.pods.len());
+            let count = request.count;
+            let pods = request.pods.len();
             return failure(
                 Code::InvalidArgument,
                 format!("count: {count} copies of {pods} pods: want 1 to {MAX_COPIES} copies of at least one pod"),

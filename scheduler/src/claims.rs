@@ -179,8 +179,10 @@ impl Claims {
         let verdict = self.volumes.verdict(pod, &keys(pod));
         self.volumes.set_use(pod.uid(), verdict.reservation.as_deref(), &keys(pod));
         let mut modified = Pod::clone(pod);
-        let (mut claim_problem, mut in_use_problem, mut locations_text, mut open) =
-            (String::new(), None, Vec::new(), Vec::new());
+        let mut claim_problem = String::new();
+        let mut in_use_problem = None;
+        let mut locations_text = Vec::new();
+        let mut open = Vec::new();
         for name in &claims::all_of_pod(pod) {
             let key = format!("{}/{name}", pod.namespace());
             let location = self.locations.get(&key);
@@ -348,7 +350,8 @@ mod tests {
 
     #[test]
     fn a_pod_waits_for_its_claims_and_follows_their_data() {
-        let (mut claims, pod) = (Claims::default(), pod(&["a", "b"]));
+        let mut claims = Claims::default();
+        let pod = pod(&["a", "b"]);
         let modified = claims.for_planner(&pod);
         assert_eq!(modified.claim_problem.as_deref(), Some("persistentvolumeclaim \"a\" not found"));
         assert_eq!(modified.pod.spec().scheduling_gates.len(), 1);
@@ -479,7 +482,8 @@ mod tests {
     fn a_claim_for_one_pod_is_waited_for_until_its_pod_has_ended() {
         let mut one = PersistentVolumeClaim::clone(&claim("a", Some("x")));
         one.spec.get_or_insert_default().access_modes = vec![claims::ONE_POD.to_owned()];
-        let (mut claims, next) = (Claims::default(), pod(&["a"]));
+        let mut claims = Claims::default();
+        let next = pod(&["a"]);
         claims.apply(Delta::Added(Arc::new(one)));
         assert!(claims.for_planner(&next).claim_problem.is_none(), "it is free");
         let mut user = Pod::clone(&next);
@@ -501,7 +505,8 @@ mod tests {
 
     #[test]
     fn a_pod_with_gates_is_told_of_its_claims_when_they_are_open() {
-        let (mut claims, open) = (Claims::default(), pod(&["a"]));
+        let mut claims = Claims::default();
+        let open = pod(&["a"]);
         let mut gated = Pod::clone(&open);
         gated.spec_mut().scheduling_gates.push(PodSchedulingGate { name: "example.com/wait".to_owned() });
         let gated = Arc::new(gated);

@@ -118,7 +118,8 @@ async fn serve(flags: Flags) -> Result<(), String> {
         () = shutdown.asked() => return Ok(()),
     };
     let client = Client::new(&options).map_err(|error| error.to_string())?;
-    let (registry, loop_health) = (Arc::new(Registry::default()), Arc::new(LoopHealth::default()));
+    let registry = Arc::new(Registry::default());
+    let loop_health = Arc::new(LoopHealth::default());
     if let Some(address) = flags.metrics_listen {
         let health = Arc::clone(&loop_health);
         http::serve(address, Arc::clone(&registry), Arc::new(move || health.check()), shutdown.clone())

@@ -636,7 +636,9 @@ impl Loop {
             Outcome::Overtaken | Outcome::Unknown => {}
         }
         if outcome != Outcome::Bound {
-            let (namespace, pod, node) = (&binding.namespace, &binding.pod, &binding.node);
+            let namespace = &binding.namespace;
+            let pod = &binding.pod;
+            let node = &binding.node;
             tracing::debug!(%namespace, %pod, %node, code = ?result.code(), message = %result.message, "not bound");
         }
         self.planner.resolve(&binding.uid, outcome, self.loop_health.now_ms());

@@ -185,13 +185,11 @@ fn pods_that_do_not_exist_get_places_and_leave_no_trace() {
     let mut planner = planner();
     planner.observe(node("a", "2", &[], |_| {}));
     planner.observe(node("b", "4", &[], |_| {}));
-    let (wanted, spread) = (
-        pod("web", "500m", ""),
-        pod(
-            "lone",
-            "100m",
-            "affinity: {podAntiAffinity: {requiredDuringSchedulingIgnoredDuringExecution: [{topologyKey: kubernetes.io/hostname, labelSelector: {matchLabels: {app: lone}}}]}}",
-        ),
+    let wanted = pod("web", "500m", "");
+    let spread = pod(
+        "lone",
+        "100m",
+        "affinity: {podAntiAffinity: {requiredDuringSchedulingIgnoredDuringExecution: [{topologyKey: kubernetes.io/hostname, labelSelector: {matchLabels: {app: lone}}}]}}",
     );
     for _ in 0..3 {
         let fit = planner.fit(&[PodInfo::new(&wanted).unwrap()], 40);
@@ -284,7 +282,8 @@ fn large() -> Planner {
 fn decisions_are_made_between_the_slices_of_answers() {
     let mut all = large();
     let mut inquiries: Vec<_> = (0..8).map(|_| all.inquire("uid-big")).collect();
-    let (mut slices, mut answers) = (0, Vec::new());
+    let mut slices = 0;
+    let mut answers = Vec::new();
     while !inquiries.is_empty() {
         for inquiry in std::mem::take(&mut inquiries) {
             // The planner decides on a pod that comes during an answer before it does the answer's next slice.
@@ -352,7 +351,8 @@ fn reasons_of_many_kinds_of_pods_are_told_over_several_turns() {
     for cpu in 2..22 {
         all.observe(seen(&pod(&format!("p{cpu}"), &cpu.to_string(), "")));
     }
-    let (mut report_counts, mut turns) = (BTreeMap::<String, usize>::new(), 0);
+    let mut report_counts = BTreeMap::<String, usize>::new();
+    let mut turns = 0;
     while all.due_ms(1).is_some_and(|due| due <= 1) {
         turns += 1;
         assert!(turns < 100, "it comes to no end: {report_counts:?}");

@@ -161,7 +161,8 @@ fn node_affinity(rng: &mut TestRng) -> NodeAffinity {
         affinity.required_during_scheduling_ignored_during_execution = Some(NodeSelector { node_selector_terms });
     }
     for _ in 0..rng.below(3) {
-        let (weight, preference) = (rng.below(3) as i32 + 1, Some(node_term(rng)));
+        let weight = rng.below(3) as i32 + 1;
+        let preference = Some(node_term(rng));
         let term = PreferredSchedulingTerm { weight, preference };
         affinity.preferred_during_scheduling_ignored_during_execution.push(term);
     }
@@ -470,7 +471,10 @@ impl Pair {
 
 #[test]
 fn the_fast_core_decides_as_the_reference_does() {
-    let (mut cases, mut placed, mut preemptions, mut seed) = (0, 0, 0, 0);
+    let mut cases = 0;
+    let mut placed = 0;
+    let mut preemptions = 0;
+    let mut seed = 0;
     while cases < 100_000 {
         seed += 1;
         let mut rng = TestRng(seed);

@@ -103,7 +103,8 @@ fn the_whole_pod_goes_to_the_node_that_has_room_for_all_of_it() {
 fn a_conflict_concerns_one_pod_and_is_tried_again_after_a_delay() {
     let mut planner = planner();
     planner.observe(node("a", "4", "4Gi"));
-    let (one, two) = (pod("one", "1", "1Gi"), pod("two", "1", "1Gi"));
+    let one = pod("one", "1", "1Gi");
+    let two = pod("two", "1", "1Gi");
     planner.observe(seen(&one));
     planner.observe(seen(&two));
     assert_eq!(describe(planner.plan(0, 100)), ["one->a", "two->a"]);

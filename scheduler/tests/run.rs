@@ -165,7 +165,8 @@ impl Objects for Server {
     async fn watch(&self, request: Request<WatchRequest>) -> Result<Response<Self::WatchStream>, Status> {
         let request = request.into_inner();
         let (sender, receiver) = tokio::sync::mpsc::channel(64);
-        let (state, mut changed) = (Arc::clone(&self.state), self.changed.subscribe());
+        let state = Arc::clone(&self.state);
+        let mut changed = self.changed.subscribe();
         tokio::spawn(async move {
             let mut at = usize::try_from(request.revision).unwrap();
             loop {
@@ -232,7 +233,8 @@ impl Scheduling for Server {
         let request = request.into_inner();
         let all = request.mode() == Mode::All;
         let mut state = self.state();
-        let (mut codes, mut done) = (Vec::new(), Vec::new());
+        let mut codes = Vec::new();
+        let mut done = Vec::new();
         for item in &request.items {
             let code = state.judge(item);
             if code == Code::Bound {

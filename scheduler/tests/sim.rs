@@ -23,7 +23,8 @@ fn cpus(count: i64) -> Amounts {
 /// A job that arrives at the second `at_s` and runs for `run_s` seconds. It has `count` units of one CPU, of which
 /// `min_count` must start together.
 fn job(at_s: u64, run_s: u64, count: u32, min_count: u32) -> Job {
-    let (submit_us, duration_us) = (at_s * SECOND_US, run_s * SECOND_US);
+    let submit_us = at_s * SECOND_US;
+    let duration_us = run_s * SECOND_US;
     Job { service: false, submit_us, duration_us, parts: vec![cpus(1)], count, min_count }
 }
 

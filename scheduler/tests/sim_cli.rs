@@ -54,7 +54,8 @@ fn help_names_the_studies_and_every_strategy() {
 #[test]
 fn a_study_prints_a_table_and_writes_figures_and_charts() {
     let directory = tempfile::tempdir().unwrap();
-    let (json, plots) = (directory.path().join("out.json"), directory.path().join("new/plots"));
+    let json = directory.path().join("out.json");
+    let plots = directory.path().join("new/plots");
     let flags = [
         "rigid",
         "--nodes",

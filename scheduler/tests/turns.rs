@@ -446,7 +446,8 @@ fn two_that_could_end_each_other_do_not_go_round_in_circles() {
     planner.observe(Event::Pod(PodInfo::new(&running).unwrap()));
     planner.observe(Event::Pod(PodInfo::new(&of("mid", 5)).unwrap()));
     planner.observe(Event::Pod(PodInfo::new(&of("high", 9)).unwrap()));
-    let (mut evictions, mut bindings) = (Vec::new(), Vec::new());
+    let mut evictions = Vec::new();
+    let mut bindings = Vec::new();
     for turn in 0..1000 {
         let now_ms = turn * 1000;
         for step in planner.plan(now_ms, 100) {

@@ -116,7 +116,8 @@ pub(crate) async fn wait_to_begin(
     let listed = bootstrap.identity;
     let ids: Vec<u64> = bootstrap.known.iter().map(|member| member.id).collect();
     let mut backoff = Backoff::new(Duration::from_millis(50), Duration::from_millis(300));
-    let (begun, mut logged) = (Instant::now(), String::new());
+    let begun = Instant::now();
+    let mut logged = String::new();
     let mut before = Answers::new();
     loop {
         let (now, missing) = ask_all(config, &bootstrap).await;
@@ -155,7 +156,8 @@ async fn ask_all(config: &Config, bootstrap: &Bootstrap) -> (Answers, Vec<String
     let others = bootstrap.known.iter().filter(|member| member.id != bootstrap.identity.member_id);
     let requests: Vec<_> =
         others.map(|member| async move { (member, ask(config, bootstrap.identity, member).await) }).collect();
-    let (mut answers, mut missing) = (Answers::new(), Vec::new());
+    let mut answers = Answers::new();
+    let mut missing = Vec::new();
     for (member, answer) in futures_util::future::join_all(requests).await {
         match answer {
             Ok(answer) => drop(answers.insert(member.id, answer)),
@@ -234,7 +236,8 @@ fn split_peer_urls(members: &[Member], own_id: u64) -> (Vec<String>, Vec<String>
 
 fn new_single_member(name: &str, peer_urls: &[String]) -> Bootstrap {
     let identity = Identity { cluster_id: random().max(1), member_id: random().max(1) };
-    let (name, peer_urls) = (name.to_owned(), peer_urls.to_vec());
+    let name = name.to_owned();
+    let peer_urls = peer_urls.to_vec();
     let member = Member { id: identity.member_id, name, peer_urls, ..Member::default() };
     Bootstrap { identity, boot: Boot::Members(vec![member]), known: Vec::new(), listed_cluster_id: 0 }
 }
@@ -330,7 +333,8 @@ async fn join(
     // The leader removes a member only after two election timeouts of silence, and it may have to be elected first.
     let election = config.pace.tick * u32::try_from(config.pace.election_ticks).unwrap_or(10);
     let timeout = Duration::from_secs(5).max(election * 6);
-    let (begun, mut logged) = (Instant::now(), String::new());
+    let begun = Instant::now();
+    let mut logged = String::new();
     // The time since which the cluster has refused to remove this member's old identity.
     let mut refused_at = None;
     loop {
@@ -400,7 +404,8 @@ async fn try_to_join(
             // The cluster's entry for this member has client addresses, or is one of the cluster's first members. So
             // this member has run before, and has lost its data since.
             (None, Some(mine)) if !mine.client_urls.is_empty() || is_listed(mine) => {
-                let (member_id, url) = (mine.id, url.clone());
+                let member_id = mine.id;
+                let url = url.clone();
                 match ask_to_replace(&introduction, tls, member_id).await {
                     Replaced::Done => return Ok(None),
                     Replaced::Runs => return Err(StoreError::RunsElsewhere { member_id, url }),

@@ -107,7 +107,8 @@ mod tests {
     #[test]
     fn keeps_so_many_revisions() {
         let mut compactor = Compactor::new(Retention::Revisions(100));
-        let (now, mut compacted) = (Instant::now(), -1);
+        let now = Instant::now();
+        let mut compacted = -1;
         for (revision, target) in [(50, None), (100, None), (150, Some(50)), (150, None), (151, Some(51)), (151, None)]
         {
             assert_eq!(compactor.next_target(now, revision, compacted), target, "at {revision}");
@@ -118,7 +119,8 @@ mod tests {
     #[test]
     fn keeps_what_was_the_present_within_the_time() {
         let mut compactor = Compactor::new(Retention::Time(Duration::from_secs(10)));
-        let (start, mut compacted) = (Instant::now(), -1);
+        let start = Instant::now();
+        let mut compacted = -1;
         for (second, revision, target) in [
             (0, 10, None),
             (5, 20, None),
@@ -141,7 +143,8 @@ mod tests {
 
     #[test]
     fn a_compaction_that_has_not_happened_is_repeated() {
-        let (mut compactor, start) = (Compactor::new(Retention::Time(Duration::from_secs(10))), Instant::now());
+        let mut compactor = Compactor::new(Retention::Time(Duration::from_secs(10)));
+        let start = Instant::now();
         let targets = [0, 10, 11].map(|second| compactor.next_target(start + Duration::from_secs(second), 7, -1));
         assert_eq!(targets, [None, Some(7), Some(7)]);
     }

@@ -274,7 +274,8 @@ mod tests {
     #[test]
     fn a_large_file_is_filled_to_its_length_and_its_name_goes_at_once() {
         let dir = tempfile::tempdir().unwrap();
-        let (path, len) = (dir.path().join("large"), SLOW_TO_FREE_BYTES + 5);
+        let path = dir.path().join("large");
+        let len = SLOW_TO_FREE_BYTES + 5;
         assert_eq!(RealDisk.create(&path, len).unwrap().len().unwrap(), len);
         RealDisk.remove(&path).unwrap();
         assert!(RealDisk.list(dir.path()).unwrap().is_empty() && RealDisk.remove(&path).is_err());

@@ -102,7 +102,8 @@ impl DiskFile for VolatileFile {
     fn read_at(&self, offset: u64, buffer: &mut [u8]) -> Result<usize> {
         let mut read = self.file.read_at(offset, buffer)?;
         for (start, bytes) in lock(&self.pending).iter() {
-            let (from, to) = ((*start).max(offset), (start + bytes.len() as u64).min(offset + buffer.len() as u64));
+            let from = (*start).max(offset);
+            let to = (start + bytes.len() as u64).min(offset + buffer.len() as u64);
             if from >= to {
                 continue;
             }
@@ -110,7 +111,8 @@ impl DiskFile for VolatileFile {
                 usize::try_from(position - base)
                     .map_err(|_| DiskError::new("read", Path::new(""), io::Error::from(io::ErrorKind::FileTooLarge)))
             };
-            let (first, end) = (index_from(from, offset)?, index_from(to, offset)?);
+            let first = index_from(from, offset)?;
+            let end = index_from(to, offset)?;
             buffer[first..end].copy_from_slice(&bytes[index_from(from, *start)?..index_from(to, *start)?]);
             read = read.max(end);
         }

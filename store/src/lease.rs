@@ -260,7 +260,9 @@ mod tests {
 
     #[test]
     fn a_lease_runs_out_when_its_time_is_over_and_not_before() {
-        let (mut leases, mut clock, start) = (Leases::default(), Clock::default(), Instant::now());
+        let mut leases = Leases::default();
+        let mut clock = Clock::default();
+        let start = Instant::now();
         leases.insert(7, lease(10));
         leases.insert(8, lease(20));
         assert_eq!(clock.due(&leases, 1, start), Due::default());
@@ -273,7 +275,9 @@ mod tests {
 
     #[test]
     fn a_new_leader_gives_every_lease_its_time_again() {
-        let (mut leases, mut clock, start) = (Leases::default(), Clock::default(), Instant::now());
+        let mut leases = Leases::default();
+        let mut clock = Clock::default();
+        let start = Instant::now();
         leases.insert(7, lease(10));
         clock.observe(&leases, start);
         assert_eq!(clock.due(&leases, 2, start + Duration::from_secs(10)).expired, []);
@@ -283,7 +287,9 @@ mod tests {
 
     #[test]
     fn long_leases_are_checkpointed_and_restarts_go_on_from_there() {
-        let (mut leases, mut clock, start) = (Leases::default(), Clock::default(), Instant::now());
+        let mut leases = Leases::default();
+        let mut clock = Clock::default();
+        let start = Instant::now();
         leases.insert(7, lease(1_000));
         clock.due(&leases, 1, start);
         assert_eq!(clock.due(&leases, 1, start + Duration::from_secs(300)).checkpoints, []);
@@ -298,7 +304,9 @@ mod tests {
     /// Leases 7, 8 and 9 of 1,000 s, and their checkpoints after 400 s. After that decision, 8 is renewed and 9 is
     /// granted again.
     fn overtaken_checkpoints() -> (Leases, Vec<[i64; 2]>) {
-        let (mut leases, mut clock, start) = (Leases::default(), Clock::default(), Instant::now());
+        let mut leases = Leases::default();
+        let mut clock = Clock::default();
+        let start = Instant::now();
         for id in [7, 8, 9] {
             leases.insert(id, lease(1_000));
         }
@@ -314,7 +322,8 @@ mod tests {
     fn a_checkpoint_shortens_no_renewed_lease_even_if_the_leader_dies_then() {
         let (mut leases, numbers) = overtaken_checkpoints();
         leases.checkpoint(numbers);
-        let (mut next_leader, start) = (Clock::default(), Instant::now());
+        let mut next_leader = Clock::default();
+        let start = Instant::now();
         next_leader.due(&leases, 2, start);
         let left: Vec<_> = leases.iter().map(|(id, lease)| next_leader.remaining_s(id, lease, start)).collect();
         assert_eq!(left, [Some(601), Some(1_000), Some(1_000)]);

@@ -146,7 +146,9 @@ fn read_values(replica: &Replica, shared: &Shared, watches: &Watches, quota_byte
 pub(crate) fn show(store: &Store, registry: &Registry, quota_bytes: u64) {
     let gauges: Vec<(Arc<Gauge>, Read)> =
         GAUGES.iter().map(|(name, help, read)| (registry.gauge(name, &[], help), *read)).collect();
-    let (replica, shared, watches) = (store.replica().clone(), Arc::clone(store.shared()), store.watches());
+    let replica = store.replica().clone();
+    let shared = Arc::clone(store.shared());
+    let watches = store.watches();
     registry.before_render(move || {
         let values = read_values(&replica, &shared, &watches, quota_bytes);
         for (gauge, read) in &gauges {

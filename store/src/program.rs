@@ -224,7 +224,9 @@ impl Serve {
     /// The TLS configuration for clients, if there is one.
     fn client_tls(&self) -> Result<Option<PeerTls>, String> {
         let flags = ["--cert-file", "--key-file", "--trusted-ca-file"];
-        let (cert, key, trusted_ca) = (self.cert_file.clone(), self.key_file.clone(), self.trusted_ca_file.clone());
+        let cert = self.cert_file.clone();
+        let key = self.key_file.clone();
+        let trusted_ca = self.trusted_ca_file.clone();
         let files = TlsFiles::from_three(flags, cert, key, trusted_ca).map_err(|error| with_causes(&error))?;
         files.as_ref().map(PeerTls::load).transpose().map_err(|error| with_causes(&error))
     }

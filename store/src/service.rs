@@ -279,7 +279,8 @@ impl Store {
             Found::Empty(bootstrap, record) => {
                 let waiting_state = MemberState::Waits { listed: bootstrap.identity, directory: record.number };
                 let (sender, member_state) = watch::channel(waiting_state);
-                let (replica, config) = (replica.clone(), config.clone());
+                let replica = replica.clone();
+                let config = config.clone();
                 tasks.spawn(async move {
                     if start_later(&config, (bootstrap, record), disk, machine, (starter, sender)).await {
                         announce(replica, config).await;
@@ -365,7 +366,8 @@ impl Store {
     /// Starts a task that serves clients on a listener until the store ends. With `tls`, clients must present a
     /// certificate of the authority that `tls` trusts.
     pub fn serve_clients(&mut self, listener: TcpListener, tls: Option<&PeerTls>) {
-        let (shutdown, tls) = (self.shutdown.clone(), tls.cloned());
+        let shutdown = self.shutdown.clone();
+        let tls = tls.cloned();
         let shutdown_signal = async move { shutdown.asked().await };
         let incoming = TcpIncoming::from(listener).with_nodelay(Some(true));
         let router = server().accept_http1(true).add_routes(self.api.routes_with_probes());
@@ -397,7 +399,8 @@ impl Store {
     /// A handle with which another task can begin to serve the other members at any time.
     #[must_use]
     pub fn peer_server(&self) -> PeerServer {
-        let (replica, member_state) = (self.replica.clone(), self.member_state.clone());
+        let replica = self.replica.clone();
+        let member_state = self.member_state.clone();
         PeerServer { replica, member_state, tls: self.peer_tls.clone(), shutdown: self.shutdown.clone() }
     }
 
@@ -482,7 +485,8 @@ async fn start(
         ..wal::Options::default()
     };
     settings.timed = config.timed.clone();
-    let (dir, boot) = (config.data_dir.clone(), bootstrap.boot.clone());
+    let dir = config.data_dir.clone();
+    let boot = bootstrap.boot.clone();
     // Reading a large directory takes seconds, which must not block the runtime's threads.
     let opening = tokio::task::spawn_blocking(move || {
         let core = Core::open(&disk, &dir, settings, &boot, machine)?;
@@ -490,7 +494,8 @@ async fn start(
         Ok::<_, StoreError>((core, record.map(|record| record.directories()).unwrap_or_default()))
     });
     let (core, initial) = opening.await.map_err(|_| StoreError::Interrupted)??;
-    let (snapshots, runtime) = (core.snapshots().clone(), tokio::runtime::Handle::current());
+    let snapshots = core.snapshots().clone();
+    let runtime = tokio::runtime::Handle::current();
     let tls = config.peer_tls.clone();
     let member_state =
         MemberState::Runs { snapshots: snapshots.clone(), listed_cluster_id: bootstrap.listed_cluster_id, initial };

@@ -134,7 +134,8 @@ impl Snapshots {
         let head_crc = crc32fast::hash(&head);
         out.put(&head)?;
         out.put(&head_crc.to_le_bytes())?;
-        let (mut count, mut bytes) = (0_u64, 0_u64);
+        let mut count = 0_u64;
+        let mut bytes = 0_u64;
         for chunk in chunks {
             if chunk.is_empty() {
                 continue;
@@ -419,7 +420,8 @@ impl Reader {
 
     fn next_chunk(&mut self) -> Result<Option<Bytes>, SnapshotError> {
         let frame = self.read_bytes(8)?;
-        let (len, crc) = (usize::try_from(u32_at(&frame, 0)).unwrap_or(usize::MAX), u32_at(&frame, 4));
+        let len = usize::try_from(u32_at(&frame, 0)).unwrap_or(usize::MAX);
+        let crc = u32_at(&frame, 4);
         if len == 0 {
             let mut numbers = self.count.to_le_bytes().to_vec();
             numbers.extend_from_slice(&self.bytes.to_le_bytes());

@@ -528,7 +528,8 @@ pub struct KeyValue<'a> {
 impl fmt::Debug for KeyValue<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Self { key, create_revision, mod_revision, version, value, lease } = self;
-        let (key, len) = (key.escape_ascii(), value.len());
+        let key = key.escape_ascii();
+        let len = value.len();
         write!(f, "{key}@{mod_revision} (created {create_revision}, version {version}, {len} bytes, lease {lease})")
     }
 }
@@ -669,7 +670,8 @@ mod tests {
         put_bytes(&mut whole, 2, b"value");
         put_int(&mut whole, 3, -1);
         assert_eq!(Put::decode(&whole).unwrap(), Put { key: b"key", value: b"value", lease: -1, ..Put::default() });
-        let (mut refused, mut read) = (0, 0);
+        let mut refused = 0;
+        let mut read = 0;
         for len in 0..whole.len() {
             match Put::decode(&whole[..len]) {
                 Ok(_) => read += 1,

@@ -33,7 +33,8 @@ fn cluster(root: &Path, names: &[&str]) -> Vec<Server> {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn members_speak_tls_and_strangers_are_refused() {
     let root = tempfile::tempdir().expect("a directory");
-    let (ours, theirs) = (root.path().join("ours"), root.path().join("theirs"));
+    let ours = root.path().join("ours");
+    let theirs = root.path().join("theirs");
     certs::make(&ours, &members("a=https://127.0.0.1:1,b=https://127.0.0.1:1,c=https://127.0.0.1:1"), 1)
         .expect("certs");
     let mut servers = cluster(root.path(), &["a", "b", "c"]);
@@ -120,7 +121,8 @@ async fn a_member_must_be_who_it_was_dialled_as() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn members_use_replaced_certificates_without_a_restart() {
     let root = tempfile::tempdir().expect("a directory");
-    let (used, renewed) = (root.path().join("used"), root.path().join("renewed"));
+    let used = root.path().join("used");
+    let renewed = root.path().join("renewed");
     let both = members("a=https://127.0.0.1:1,b=https://127.0.0.1:1");
     certs::make(&used, &both, 0).expect("expired certificates");
     let mut servers = cluster(root.path(), &["a", "b"]);

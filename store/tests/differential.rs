@@ -84,7 +84,8 @@ impl Drop for Stream {
 
 fn event(event: &PbEvent) -> String {
     let kv = |kv: &PbKeyValue| {
-        let (key, value) = (kv.key.escape_ascii(), kv.value.escape_ascii());
+        let key = kv.key.escape_ascii();
+        let value = kv.value.escape_ascii();
         format!("{key}={value} c{} m{} v{} l{}", kv.create_revision, kv.mod_revision, kv.version, kv.lease)
     };
     let previous = event.prev_kv.as_ref().map(|previous| format!(" was {}", kv(previous))).unwrap_or_default();
@@ -98,7 +99,8 @@ impl Stream {
         // the client waits for the headers.
         let (requests, receiver) = tokio::sync::mpsc::channel(64);
         requests.send(first.request()).await.unwrap();
-        let (client, into) = (client.clone(), Arc::clone(&received));
+        let client = client.clone();
+        let into = Arc::clone(&received);
         let reader = tokio::spawn(async move {
             if let Err(status) = Self::read(client, receiver, &into).await {
                 into.lock().unwrap().failed = Some(status.to_string());
@@ -115,7 +117,8 @@ impl Stream {
         let mut answers = client.watch_with(receiver).await?;
         while let Some(answer) = answers.message().await? {
             let mut received = into.lock().unwrap();
-            let (id, revision) = (answer.watch_id, answer.header.as_ref().map_or(0, |header| header.revision));
+            let id = answer.watch_id;
+            let revision = answer.header.as_ref().map_or(0, |header| header.revision);
             if answer.created {
                 let line = format!("{id} at {revision}, refused: {} {:?}", answer.canceled, answer.cancel_reason);
                 received.created.push(line);
@@ -429,7 +432,8 @@ impl Run {
         }
         for pair in &self.pairs {
             loop {
-                let (ours, etcd) = (pair.ours.received(), pair.etcd.received());
+                let ours = pair.ours.received();
+                let etcd = pair.etcd.received();
                 if ours == etcd && ours.failed.is_none() {
                     break;
                 }
@@ -446,7 +450,8 @@ impl Run {
 async fn compare(ops: u64, ours: RawClient, lagging: Box<dyn Fn() -> usize>) {
     let seed = env_number("MINIPOD_DIFF_SEED", 1);
     println!("replay with MINIPOD_DIFF_SEED={seed} MINIPOD_DIFF_OPS={ops}");
-    let (etcd, counts) = (Etcd::start().await, BTreeMap::new());
+    let etcd = Etcd::start().await;
+    let counts = BTreeMap::new();
     let mut run =
         Run { generator: Requests::new(seed), ours, lagging, etcd, pairs: Vec::new(), counts, history: Vec::new() };
     let start = Instant::now();
@@ -460,7 +465,8 @@ async fn compare(ops: u64, ours: RawClient, lagging: Box<dyn Fn() -> usize>) {
     // Waits a little longer, because superfluous events would come late.
     tokio::time::sleep(Duration::from_millis(300)).await;
     run.settle().await;
-    let (seconds, revision) = (start.elapsed().as_secs_f64(), run.generator.revision);
+    let seconds = start.elapsed().as_secs_f64();
+    let revision = run.generator.revision;
     println!("{ops} operations in {seconds:.1} s up to revision {revision}: {:?}", run.counts);
 }
 
@@ -480,7 +486,8 @@ async fn whole_store_and_etcd_answer_alike() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_watch_goes_on_when_its_client_has_no_more_to_ask() {
-    let (ours, etcd) = (EtcdApiServer::start(EtcdApiConfig::default()).await, Etcd::start().await);
+    let ours = EtcdApiServer::start(EtcdApiConfig::default()).await;
+    let etcd = Etcd::start().await;
     for (name, client) in [("etcd", &etcd.client), ("ours", &ours.client)] {
         let (requests, receiver) = tokio::sync::mpsc::channel(1);
         requests.send(WatchCreate { key: b"a".to_vec(), ..WatchCreate::default() }.request()).await.unwrap();

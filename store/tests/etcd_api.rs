@@ -165,7 +165,8 @@ async fn a_client_that_does_not_read_misses_nothing_and_holds_nobody_up() {
     assert!(quick.next().await.created);
     // Many more events than the server's queue for the stream and the connection can hold.
     let puts = 300;
-    let (client, value) = (ours.client.clone(), vec![b'v'; 100_000]);
+    let client = ours.client.clone();
+    let value = vec![b'v'; 100_000];
     let writer = tokio::spawn(async move {
         for i in 0..puts {
             client.put(&put(&format!("k{i}"), value.clone())).await.unwrap();
@@ -189,7 +190,8 @@ async fn a_client_that_asks_for_much_and_goes_without_reading_leaves_nothing() {
     // The client connects through a proxy, so that the test can cut the connection. Dropping the client would not close
     // it while the client still waits to send.
     let proxy = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
-    let (proxy_address, server) = (proxy.local_addr().unwrap(), ours.address);
+    let proxy_address = proxy.local_addr().unwrap();
+    let server = ours.address;
     let proxy = tokio::spawn(async move {
         let (mut client, _) = proxy.accept().await.unwrap();
         let mut server = tokio::net::TcpStream::connect(server).await.unwrap();
@@ -226,7 +228,8 @@ async fn large_revisions_come_in_pieces_only_to_those_who_asked() {
     ours.client.txn(&PbTxnRequest { success: (0..50).map(op).collect(), ..Default::default() }).await.unwrap();
     let answer = whole.next().await;
     assert_eq!((answer.events.len(), answer.fragment), (50, false));
-    let (mut seen, mut frames) = (0, 0);
+    let mut seen = 0;
+    let mut frames = 0;
     loop {
         let answer = pieces.next().await;
         seen += answer.events.len();
@@ -296,8 +299,10 @@ async fn a_long_range_sees_one_revision_while_writers_go_on() {
         PbTxnRequest { success: vec![op("k00000"), op("k09999")], ..Default::default() }
     };
     ours.client.txn(&both(0)).await.unwrap();
-    let (client, stop) = (ours.client.clone(), std::sync::Arc::new(std::sync::atomic::AtomicBool::new(false)));
-    let (stopped, order) = (std::sync::Arc::clone(&stop), std::sync::atomic::Ordering::Relaxed);
+    let client = ours.client.clone();
+    let stop = std::sync::Arc::new(std::sync::atomic::AtomicBool::new(false));
+    let stopped = std::sync::Arc::clone(&stop);
+    let order = std::sync::atomic::Ordering::Relaxed;
     let writer = tokio::spawn(async move {
         let mut writes = 0;
         while !stopped.load(order) {

@@ -29,7 +29,8 @@ async fn run(address: SocketAddr, args: &[&str], input: &'static str) -> Output 
 
 async fn output_of(address: SocketAddr, args: &[&str]) -> String {
     let output = etcdctl(address, args).await;
-    let (out, err) = (String::from_utf8_lossy(&output.stdout), String::from_utf8_lossy(&output.stderr));
+    let out = String::from_utf8_lossy(&output.stdout);
+    let err = String::from_utf8_lossy(&output.stderr);
     assert!(output.status.success(), "etcdctl {args:?}: {out} {err}");
     out.into_owned()
 }
@@ -108,7 +109,8 @@ async fn a_snapshot_of_ours_becomes_an_etcd_and_an_etcd_becomes_ours() {
     let endpoint = ours.address;
     ours.client.grant(&PbLeaseGrantRequest { ttl: 3_600, id: 42 }).await.unwrap();
     for i in 0..2_000 {
-        let (key, value) = (format!("key-{:03}", i % 300).into_bytes(), vec![b'a' + (i % 26) as u8; i % 3_000]);
+        let key = format!("key-{:03}", i % 300).into_bytes();
+        let value = vec![b'a' + (i % 26) as u8; i % 3_000];
         let lease = if i % 7 == 0 { 42 } else { 0 };
         ours.client.put(&PbPutRequest { key, value, lease, ..Default::default() }).await.unwrap();
     }

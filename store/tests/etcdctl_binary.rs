@@ -23,7 +23,8 @@ fn run(servers: &[Server], args: &[&str], input: &str) -> Output {
 
 fn output_of(servers: &[Server], args: &[&str]) -> String {
     let output = run(servers, args, "");
-    let (out, err) = (String::from_utf8_lossy(&output.stdout), String::from_utf8_lossy(&output.stderr));
+    let out = String::from_utf8_lossy(&output.stdout);
+    let err = String::from_utf8_lossy(&output.stderr);
     assert!(output.status.success(), "etcdctl {args:?}: {out} {err}");
     // It depends on etcdctl's version whether healthy endpoints are on stdout or stderr.
     format!("{out}{}", if args[0] == "endpoint" { err } else { "".into() })

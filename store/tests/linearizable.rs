@@ -182,7 +182,8 @@ async fn inject_faults(plan: &Plan, cluster: &mut Cluster, clients: &[Client]) -
     let end = Instant::now() + plan.time;
     while Instant::now() < end {
         tokio::time::sleep(Duration::from_millis(300 + rng.below(900))).await;
-        let (drawn, lasts) = ((plan.draw)(&mut rng), Duration::from_millis(200 + rng.below(2_800)));
+        let drawn = (plan.draw)(&mut rng);
+        let lasts = Duration::from_millis(200 + rng.below(2_800));
         let fault = match drawn {
             Fault::IsolateLeader => Fault::Isolate(leader(clients).await),
             Fault::FreezeLeader => Fault::Freeze(leader(clients).await),
@@ -262,7 +263,8 @@ fn check_clients(history: History, truth: &[Event]) -> Result<usize, String> {
             return Err(format!("a read of {key} at revision {revision} saw {value:?}, not {expected:?}"));
         }
     }
-    let (mut judged, reached) = (0, history.reached());
+    let mut judged = 0;
+    let reached = history.reached();
     for (key, mut calls) in history.calls {
         // Resolves the writes without an answer. If the value is not in `truth`, the write never happened and is
         // dropped. Otherwise it had happened when a client first saw its revision or a later one, so that time becomes
@@ -294,8 +296,11 @@ const SCOPES: [Scope; 6] = [
 async fn run(plan: &Plan) -> Result<String, String> {
     let mut cluster = Cluster::start(plan.injected_bug);
     let members = clients(&cluster).await;
-    let (begun, stop, values) = (Instant::now(), Arc::new(AtomicBool::new(false)), Arc::new(AtomicU64::new(0)));
-    let (history, end) = (Arc::new(Mutex::new(History::default())), Arc::new(AtomicI64::new(0)));
+    let begun = Instant::now();
+    let stop = Arc::new(AtomicBool::new(false));
+    let values = Arc::new(AtomicU64::new(0));
+    let history = Arc::new(Mutex::new(History::default()));
+    let end = Arc::new(AtomicI64::new(0));
     let until = begun + plan.time + Duration::from_secs(120);
     let watching: Vec<_> = (0..SCOPES.len())
         .map(|number| {
@@ -306,7 +311,9 @@ async fn run(plan: &Plan) -> Result<String, String> {
         .collect();
     let workers: Vec<_> = (0..6)
         .map(|number| {
-            let (history, stop, values) = (Arc::clone(&history), Arc::clone(&stop), Arc::clone(&values));
+            let history = Arc::clone(&history);
+            let stop = Arc::clone(&stop);
+            let values = Arc::clone(&values);
             let rng = Rng::new(plan.seed ^ (number as u64 + 1) << 32);
             let members = members.clone();
             tokio::spawn(Worker { number, members, rng, begun, values, history, stop, known: BTreeMap::new() }.run())
@@ -336,7 +343,9 @@ async fn run(plan: &Plan) -> Result<String, String> {
             .map_err(|problem| format!("watcher {number}: {problem}"))?;
     }
     let history = std::mem::take(&mut *history.lock().expect("the history"));
-    let (acknowledged, unknown, reads) = (history.acknowledged.len(), history.unknown, history.seen.len());
+    let acknowledged = history.acknowledged.len();
+    let unknown = history.unknown;
+    let reads = history.seen.len();
     let judged = check_clients(history, &truth)?;
     let summary = format!(
         "{judged} calls ({acknowledged} acknowledged puts, {unknown} unknown, {reads} reads), revision {last}, {events} watch answers, faults {fault_counts:?}"

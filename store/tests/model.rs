@@ -76,8 +76,8 @@ impl Twins {
             }
             50..85 => self.txn(),
             85..90 => {
-                let (id, ttl) =
-                    (self.generator.rng.below(30) as i64 + 1, self.generator.rng.below(9_100_000_000) as i64);
+                let id = self.generator.rng.below(30) as i64 + 1;
+                let ttl = self.generator.rng.below(9_100_000_000) as i64;
                 let outcome = self.apply(&number_command(Kind::LeaseGrant, [id, ttl]));
                 assert_eq!(outcome.result.is_ok(), self.model.grant(id, ttl).is_ok(), "grant {id} for {ttl} s");
                 if outcome.result.is_ok() {
@@ -289,7 +289,8 @@ fn members_agree_whatever_they_went_through() {
             }
             assert_eq!(hash(&other), hash(&twins.machine));
         }
-        let (ours, theirs) = (twins.machine.shared(), other.shared());
+        let ours = twins.machine.shared();
+        let theirs = other.shared();
         while ours.sweep(1_000) {}
         while theirs.sweep(1_000) {}
         assert_eq!(snapshot(&twins.machine), snapshot(&other), "byte for byte");

@@ -154,7 +154,8 @@ async fn a_member_without_its_data_comes_back_as_another() {
     let root = tempfile::tempdir().expect("a directory");
     let mut servers = cluster(root.path());
     let first = leader(&servers.iter().collect::<Vec<_>>()).await;
-    let (lost, other) = ((first + 1) % 3, (first + 2) % 3);
+    let lost = (first + 1) % 3;
+    let other = (first + 2) % 3;
     let mut client = servers[other].client().await;
     put(&mut client, "k", "v").await;
     until_all_are_known(&mut client).await;

@@ -27,7 +27,8 @@ fn storms_break_nothing() {
         println!("{:?}", run_seed(seed, None, false).unwrap_or_else(|violated| panic!("seed {seed}: {violated}")));
         return;
     }
-    let (first, seeds) = (env_number("MINIPOD_SIM_FIRST").unwrap_or(0), env_number("MINIPOD_SIM_SEEDS").unwrap_or(300));
+    let first = env_number("MINIPOD_SIM_FIRST").unwrap_or(0);
+    let seeds = env_number("MINIPOD_SIM_SEEDS").unwrap_or(300);
     let next = AtomicU64::new(first);
     let sum = std::thread::scope(|scope| {
         let worker = || {

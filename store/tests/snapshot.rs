@@ -151,7 +151,8 @@ fn the_older_snapshot_and_the_log_make_good_a_damaged_newer_one() {
 
 #[test]
 fn a_read_during_the_start_waits_for_no_tick() {
-    let (mut core, mut answers) = (open_only(&SimDisk::default()).expect("open"), Answers::default());
+    let mut core = open_only(&SimDisk::default()).expect("open");
+    let mut answers = Answers::default();
     core.read(1);
     core.advance(&mut answers).expect("advance");
     assert_eq!(answers.0, 1);

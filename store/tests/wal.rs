@@ -89,7 +89,8 @@ fn what_was_acknowledged_survives_every_crash() {
     for seed in 0..seeds {
         let mut rng = Rng::new(seed);
         let disk = SimDisk::default();
-        let (mut model, mut term) = (Model::default(), 1);
+        let mut model = Model::default();
+        let mut term = 1;
         let mut wal = create(&disk).expect("create");
         wal.append(&state(1, 0), &[], &[]).expect("the first record");
         for round in 0..6 {
@@ -104,8 +105,8 @@ fn what_was_acknowledged_survives_every_crash() {
             }
             disk.no_fault();
             let (again, found) = open(&disk).unwrap_or_else(|error| panic!("seed {seed} round {round}: {error}"));
-            let (acknowledged, under_way) =
-                (matches_model(&found, &model), attempt.as_ref().is_some_and(|attempt| matches_model(&found, attempt)));
+            let acknowledged = matches_model(&found, &model);
+            let under_way = attempt.as_ref().is_some_and(|attempt| matches_model(&found, attempt));
             assert!(
                 acknowledged || under_way,
                 "seed {seed} round {round}: found {}..={} of {} acknowledged entries, snapshot {}",
@@ -131,7 +132,8 @@ fn a_disk_that_refuses_stops_the_log_and_loses_nothing() {
         for fault in [Fault::Full, Fault::Io] {
             let mut rng = Rng::new(seed);
             let disk = SimDisk::default();
-            let (mut model, mut term) = (Model::default(), 1);
+            let mut model = Model::default();
+            let mut term = 1;
             let mut wal = create(&disk).expect("create");
             wal.append(&state(1, 0), &[], &[]).expect("the first record");
             disk.fault_after(rng.below(100), fault);

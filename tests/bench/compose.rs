@@ -79,7 +79,8 @@ impl Side {
     /// Returns the time until the command has ended and `web` answers with this version, and the time of the answer
     /// alone.
     fn up(&self, dir: &Path, version: u8) -> Result<[f64; 2], String> {
-        let (start, wanted) = (Instant::now(), format!("version-{version}"));
+        let start = Instant::now();
+        let wanted = format!("version-{version}");
         std::thread::scope(|scope| {
             let command = scope.spawn(|| self.compose(dir, version, &["up", "-d", "--wait"]).map(|()| start.elapsed()));
             let mut answered = None;
@@ -120,8 +121,10 @@ pub async fn run(flags: &Flags) -> Result<(), String> {
         return Err(format!("{} lacks `up --wait`: name Docker Compose version 2 with --peer", peer.join(" ")));
     }
 
-    let (cluster, port) = (one_node().await, free_port());
-    let (minictl, node) = (bin_dir().join("minictl").display().to_string(), cluster.local.names().node_ip(0));
+    let cluster = one_node().await;
+    let port = free_port();
+    let minictl = bin_dir().join("minictl").display().to_string();
+    let node = cluster.local.names().node_ip(0);
     let own = [minictl.as_str(), "--server", cluster.local.server(), "compose"];
     let mut sides = [
         Side::new("", &own, port.to_string(), (node, port).into()),

@@ -30,7 +30,9 @@ pub async fn run(flags: &Flags) -> Result<(), String> {
         Cluster::start_with(Options { apiservers: SERVERS, ..Options::new(bin_dir(), nodes.into()) }).await;
     cluster.create(pod(&example("move.yaml"))).await;
     let mut mover = cluster.until_phase("mover", "Running").await;
-    let (mut leader_ms, mut switch_ms, mut node_ms) = (Vec::new(), Vec::new(), Vec::new());
+    let mut leader_ms = Vec::new();
+    let mut switch_ms = Vec::new();
+    let mut node_ms = Vec::new();
     for loss in 0..flags.losses {
         // The recovery time depends on how long ago the node sent its last heartbeat, so each round waits a little
         // longer before the loss. The first loss comes right after a heartbeat, which is the worst case.
@@ -52,7 +54,8 @@ pub async fn run(flags: &Flags) -> Result<(), String> {
 /// Cuts the network link of the pod's node. Returns the milliseconds until a replacement is ready on another node.
 /// Afterwards the link works again, and `pod` is the replacement.
 async fn lose_node(cluster: &Cluster, pod: &mut Pod) -> f64 {
-    let (node, start) = (pod.spec().node_name.clone(), Instant::now());
+    let node = pod.spec().node_name.clone();
+    let start = Instant::now();
     cluster.cut_link(&node, true);
     *pod = cluster.until_moved(pod).await;
     let took_ms = millis(start.elapsed());
@@ -78,7 +81,8 @@ async fn lose_server(cluster: &mut Cluster, after_leader: usize, pod: &Pod) -> R
     let victim = (number.ok_or(format!("the store's leader is {leader}"))? + after_leader) % SERVERS;
     let mut addresses: Vec<String> = cluster.local.server().split(',').map(str::to_owned).collect();
     addresses.rotate_left(victim);
-    let (client, name) = (client_of(&addresses.join(",")), format!("apiserver-{victim}"));
+    let client = client_of(&addresses.join(","));
+    let name = format!("apiserver-{victim}");
     write(&client, "before").await;
     let start = Instant::now();
     cluster.local.daemon(&name).ok_or("no such API server")?.kill();

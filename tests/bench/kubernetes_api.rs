@@ -34,7 +34,8 @@ pub async fn run() -> Result<(), String> {
 }
 
 async fn measure(prefix: &str, mut plane: Plane) -> Result<(), String> {
-    let (rest, report) = (Rest::to(plane.admin())?, |key: &str, value| figure(&format!("{prefix}{key}"), value));
+    let rest = Rest::to(plane.admin())?;
+    let report = |key: &str, value| figure(&format!("{prefix}{key}"), value);
     rest.until_ready().await;
     tokio::time::sleep(SETTLE).await;
     report("idle_mb", plane.pss_mb());
@@ -45,7 +46,8 @@ async fn measure(prefix: &str, mut plane: Plane) -> Result<(), String> {
 
     let servers_cpu =
         || plane.cpu_seconds().iter().filter(|(name, _)| *name != "load").map(|(_, seconds)| seconds).sum::<f64>();
-    let (start, cpu_before) = (Instant::now(), servers_cpu());
+    let start = Instant::now();
+    let cpu_before = servers_cpu();
     let all_bound = tokio::time::timeout(Duration::from_secs(900), until_bound(&rest, POD_PATH, PODS));
     let (created, bound) = tokio::join!(create_all(&rest, POD_PATH, PODS, pod), all_bound);
     created.and(bound.map_err(|_| "not all pods were bound within 15 minutes")?)?;
@@ -53,7 +55,8 @@ async fn measure(prefix: &str, mut plane: Plane) -> Result<(), String> {
     report("cpu_us_per_pod", (servers_cpu() - cpu_before) * 1e6 / PODS as f64);
     report("loaded_mb", plane.resident_mb());
 
-    let (start, mut kubectl) = (Instant::now(), Command::new(Plane::judge("kubectl")?));
+    let start = Instant::now();
+    let mut kubectl = Command::new(Plane::judge("kubectl")?);
     kubectl
         .args(["get", "pods", "-A", "--cache-dir=", "--kubeconfig"])
         .arg(plane.admin_kubeconfig())
@@ -96,7 +99,8 @@ pub async fn create_all(rest: &Rest, path: &str, count: usize, object: fn(usize)
 pub async fn until_bound(rest: &Rest, pods: &str, count: usize) -> Result<(), String> {
     loop {
         let path = format!("{pods}?watch=1&fieldSelector=spec.nodeName!=");
-        let (mut events, mut seen) = (rest.open("GET", &path, JSON, String::new()).await?.into_body(), 0);
+        let mut events = rest.open("GET", &path, JSON, String::new()).await?.into_body();
+        let mut seen = 0;
         while let Some(Ok(frame)) = events.frame().await {
             seen += frame.data_ref().map_or(0, |data| data.iter().filter(|byte| **byte == b'\n').count());
             if seen >= count {

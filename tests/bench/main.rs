@@ -276,7 +276,8 @@ async fn start_one(cluster: &Cluster, name: &str) -> Start {
 }
 
 async fn start_pod(cluster: &Cluster, pod: Pod) -> Start {
-    let (client, name) = (cluster.client(), pod.name().to_owned());
+    let client = cluster.client();
+    let name = pod.name().to_owned();
     let created = client.create(pod).await.unwrap_or_else(|error| panic!("create {name}: {error}"));
     let acknowledged = Instant::now();
     let revision = created.meta().resource_version.parse().expect("a revision is a number");
@@ -311,7 +312,10 @@ async fn delete(cluster: &Cluster, name: &str) {
 async fn podstart() {
     let cluster = one_node().await;
     let podman = Podman::prepare();
-    let (mut end_to_end, mut bound, mut node, mut podman_ms) = (Vec::new(), Vec::new(), Vec::new(), Vec::new());
+    let mut end_to_end = Vec::new();
+    let mut bound = Vec::new();
+    let mut node = Vec::new();
+    let mut podman_ms = Vec::new();
     for block in 0..BLOCKS {
         let names: Vec<String> = (0..BLOCK).map(|pod| format!("bench-{block}-{pod}")).collect();
         for name in &names {
@@ -566,7 +570,8 @@ async fn density(pods: usize, has_volumes: bool) -> Result<(), String> {
         Ok::<f64, String>(began.elapsed().as_secs_f64())
     };
     let (created, seen) = tokio::join!(create, until_all_run);
-    let (created, start_s) = (created?, seen?);
+    let created = created?;
+    let start_s = seen?;
     figure("start_s", start_s);
     figure("pods_per_s", pods as f64 / start_s);
 
@@ -586,7 +591,9 @@ async fn density(pods: usize, has_volumes: bool) -> Result<(), String> {
     let began = Instant::now();
     let with_grace = DeleteOptions { grace_seconds: None, ..DeleteOptions::default() };
     let one = |pod: &Pod| {
-        let (client, name, with_grace) = (client.clone(), pod.name().to_owned(), with_grace.clone());
+        let client = client.clone();
+        let name = pod.name().to_owned();
+        let with_grace = with_grace.clone();
         async move { client.delete::<Pod>("default", &name, &with_grace).await }
     };
     let deleted = run_concurrently(created.iter().map(one)).await;
@@ -611,7 +618,8 @@ async fn density(pods: usize, has_volumes: bool) -> Result<(), String> {
 async fn run_concurrently<T: Send + 'static>(
     jobs: impl Iterator<Item = impl Future<Output = T> + Send + 'static>,
 ) -> Vec<T> {
-    let (mut running, mut done) = (tokio::task::JoinSet::new(), Vec::new());
+    let mut running = tokio::task::JoinSet::new();
+    let mut done = Vec::new();
     for job in jobs {
         if running.len() >= 16 {
             done.extend(running.join_next().await.and_then(Result::ok));

@@ -32,7 +32,9 @@ struct PodEnd {
 }
 
 pub async fn run() -> Outcome<()> {
-    let (plain, tunnel, encrypted) = (two_nodes("never").await, two_nodes("always").await, two_nodes("needed").await);
+    let plain = two_nodes("never").await;
+    let tunnel = two_nodes("always").await;
+    let encrypted = two_nodes("needed").await;
     let switched = encrypted.minictl(&["network", "encrypt"]);
     if !switched.status.success() {
         return Err(format!("minictl network encrypt: {}", text(&switched.stderr)).into());
@@ -113,7 +115,9 @@ impl WireGuardByHand<'_> {
             keys.push(on_node(self.0, node, &script)?);
         }
         for (node, other) in [(0, 1), (1, 0)] {
-            let (device, key, pod) = (self.device(node), &keys[other], &pods[other].address);
+            let device = self.device(node);
+            let key = &keys[other];
+            let pod = &pods[other].address;
             let endpoint = self.0.local.names().node_ip(other);
             let script = format!(
                 "wg set {device} peer {key} endpoint {endpoint}:51820 allowed-ips {pod}
@@ -183,7 +187,8 @@ fn round_trip_us(client: &TcpStream, server: &TcpStream) -> io::Result<f64> {
 
 /// Sends for the time [`SENDING`], and ends the connection. A megabyte has a million bytes.
 fn throughput_mb_s(mut client: &TcpStream, server: &TcpStream) -> io::Result<f64> {
-    let (block, began) = (vec![0; 128 << 10], Instant::now());
+    let block = vec![0; 128 << 10];
+    let began = Instant::now();
     let mut server = io::BufReader::with_capacity(block.len(), server);
     let bytes = thread::scope(|scope| {
         let receiver = scope.spawn(|| io::copy(&mut server, &mut io::sink()));

@@ -75,14 +75,17 @@ pub async fn run(flags: &Flags) -> Result<(), String> {
 
 async fn measure(case: Case, flags: &Flags) -> Result<(), String> {
     let plane = Plane::start_with(Store::Embedded, Port::Secure, Path::new("."), &["--node-grace=1h"])?;
-    let (rest, meter) = (Rest::to(plane.admin())?, CpuMeter::of(plane.apiserver_pid())?);
-    let (few, changes) = (usize::from(flags.objects), usize::from(flags.changes));
+    let rest = Rest::to(plane.admin())?;
+    let meter = CpuMeter::of(plane.apiserver_pid())?;
+    let few = usize::from(flags.objects);
+    let changes = usize::from(flags.changes);
     rest.until_ready().await;
     if case == Case::Deployment {
         // The nodes are only objects. Each has room for 110 pods.
         create_all(&rest, "/api/v1/nodes", few / 10 + 1, node).await?;
     }
-    let (mut costs_us, mut step) = (Vec::new(), 0);
+    let mut costs_us = Vec::new();
+    let mut step = 0;
     for (suffix, numbers) in [("", 0..few), ("_10x", few..10 * few)] {
         let count = numbers.end;
         create(&rest, case, numbers).await?;
@@ -93,7 +96,8 @@ async fn measure(case: Case, flags: &Flags) -> Result<(), String> {
         meter.until_quiet(AROUND_SERIES).await?;
         let idle_cores = meter.cores_during(REST).await?;
 
-        let (began, cpu_before_s) = (Instant::now(), meter.cpu_s()?);
+        let began = Instant::now();
+        let cpu_before_s = meter.cpu_s()?;
         for _ in 0..changes {
             step += 1;
             change(&rest, case, step).await?;
@@ -212,7 +216,8 @@ impl CpuMeter {
 
     /// Waits for `span`, and returns the share of a core that the process has used meanwhile.
     pub async fn cores_during(&self, span: Duration) -> Result<f64, String> {
-        let (began, before_s) = (Instant::now(), self.cpu_s()?);
+        let began = Instant::now();
+        let before_s = self.cpu_s()?;
         tokio::time::sleep(span).await;
         Ok((self.cpu_s()? - before_s) / began.elapsed().as_secs_f64())
     }

@@ -68,7 +68,8 @@ struct MeasuredPlane {
 impl MeasuredPlane {
     async fn start() -> Result<MeasuredPlane, String> {
         let plane = Plane::start_with(Store::Embedded, Port::Secure, Path::new("."), &FLAGS)?;
-        let (rest, client) = (Rest::to(plane.admin())?, plane.admin().client()?);
+        let rest = Rest::to(plane.admin())?;
+        let client = plane.admin().client()?;
         rest.until_ready().await;
         Ok(MeasuredPlane { meter: CpuMeter::of(plane.apiserver_pid())?, plane, rest, client })
     }

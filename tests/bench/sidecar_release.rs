@@ -22,7 +22,8 @@ const NEW_VERSION: &str = "version-2";
 
 pub async fn run(pods: usize) -> Result<(), Box<dyn Error>> {
     let cluster = dense_node().await;
-    let (client, cgroup) = (cluster.client(), cluster.local.names().node_cgroup(0));
+    let client = cluster.client();
+    let cgroup = cluster.local.names().node_cgroup(0);
     let sidecar = format!(
         "apiVersion: minipod.dev/v1
 kind: Sidecar
@@ -87,7 +88,8 @@ async fn start(client: &Client, pods: &[Pod]) -> Result<(), Box<dyn Error>> {
 /// Deletes the pods, and waits until the node has ended all of them.
 async fn delete(client: &Client, pods: &[Pod]) -> Result<(), Box<dyn Error>> {
     let one = |pod: &Pod| {
-        let (client, name) = (client.clone(), pod.name().to_owned());
+        let client = client.clone();
+        let name = pod.name().to_owned();
         async move { client.delete::<Pod>("default", &name, &DeleteOptions::default()).await.map(drop) }
     };
     let all = async { Ok(run_concurrently(pods.iter().map(one)).await.into_iter().collect::<Result<(), _>>()?) };

@@ -56,7 +56,8 @@ async fn measure_wakes(cluster: &Cluster) -> Result<(), String> {
     for (key, depth, first) in [("freeze", Depth::Freeze, 0), ("stop", Depth::Stop, MEASURED)] {
         // No app falls asleep within a round.
         let apps = create(cluster, depth, "5s", first..first + MEASURED).await;
-        let (mut asleep_ms, mut awake_ms) = (Vec::new(), Vec::new());
+        let mut asleep_ms = Vec::new();
+        let mut awake_ms = Vec::new();
         for round in 0..ROUNDS {
             until_asleep(cluster, &apps).await;
             for app in &apps {

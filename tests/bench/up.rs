@@ -16,7 +16,8 @@ const FIRST_POD: &str = "run first --image=minipod.local/busybox --image-pull-po
 /// clusters without nodes.
 pub fn run() -> Result<(), String> {
     let name = format!("bench-{}", std::process::id());
-    let (mut ready_ms, mut first_pod_ms) = (Vec::new(), Vec::new());
+    let mut ready_ms = Vec::new();
+    let mut first_pod_ms = Vec::new();
     for _ in 0..RUNS {
         let start = Instant::now();
         let usage = minictl("", &format!("up --name {name}"))?;

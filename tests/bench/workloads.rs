@@ -39,7 +39,8 @@ pub async fn run() -> Result<(), String> {
     let mut cluster = Cluster::start(&NODES).await;
     tokio::time::sleep(SETTLE).await;
     memory(&mut cluster, "idle")?;
-    let (backends, mut existing) = (start_backends(&cluster).await?, 1);
+    let backends = start_backends(&cluster).await?;
+    let mut existing = 1;
     let mut medians = Vec::new();
     for (count, suffix) in SERVICES {
         create(&cluster, (existing..count).flat_map(other_service).collect()).await?;
@@ -72,7 +73,8 @@ async fn deployments() -> Result<(), String> {
     }
     tokio::time::sleep(SETTLE).await;
     for round in 0..ROUNDS {
-        let (name, labels) = (format!("round-{round}"), json!({"app": "load"}));
+        let name = format!("round-{round}");
+        let labels = json!({"app": "load"});
         let template = json!({"metadata": {"labels": labels}, "spec": {"containers": [{"name": "c", "image": "minipod.local/busybox"}]}});
         let spec = json!({"replicas": PODS, "selector": {"matchLabels": labels}, "template": template});
         let deployment =
@@ -160,7 +162,8 @@ async fn changes(cluster: &Cluster, backends: &[(&str, String)]) -> Result<Vec<f
     tokio::time::sleep(Duration::from_secs(5)).await;
     let mut times = Vec::new();
     for (name, address) in backends.iter().cycle().take(CHANGES) {
-        let (patch, start) = (json!({"endpoints": [{"addresses": [address]}]}).to_string(), Instant::now());
+        let patch = json!({"endpoints": [{"addresses": [address]}]}).to_string();
+        let start = Instant::now();
         cluster
             .client()
             .patch_object(Kind::EndpointSlice, "default", "probe", &patch)
@@ -211,7 +214,8 @@ async fn new_names(cluster: &Cluster, pod: &str, round: usize) -> Result<Vec<f64
 /// Asks the DNS server of a connected socket whether a Service of the namespace `default` has an address.
 fn has_address(socket: &UdpSocket, name: &str) -> io::Result<bool> {
     let length = u8::try_from(name.len()).map_err(io::Error::other)?;
-    let (header, rest) = (b"\0\x01\x01\0\0\x01\0\0\0\0\0\0", b"\x07default\x03svc\x07cluster\x05local\0\0\x01\0\x01");
+    let header = b"\0\x01\x01\0\0\x01\0\0\0\0\0\0";
+    let rest = b"\x07default\x03svc\x07cluster\x05local\0\0\x01\0\x01";
     socket.send(&[&header[..], &[length], name.as_bytes(), rest].concat())?;
     let mut answer = [0; 512];
     socket.recv(&mut answer)?;
@@ -239,8 +243,8 @@ async fn dns(cluster: &Cluster, pod: &str) -> Result<(), String> {
 }
 
 fn fetch(node: Ipv4Addr) -> io::Result<String> {
-    let (mut stream, mut answer) =
-        (TcpStream::connect_timeout(&(node, NODE_PORT).into(), Duration::from_secs(1))?, String::new());
+    let mut stream = TcpStream::connect_timeout(&(node, NODE_PORT).into(), Duration::from_secs(1))?;
+    let mut answer = String::new();
     stream.write_all(b"GET / HTTP/1.0\r\n\r\n")?;
     stream.read_to_string(&mut answer).map(|_| answer)
 }
@@ -249,7 +253,8 @@ fn fetch(node: Ipv4Addr) -> io::Result<String> {
 pub fn ask_dns(server: Ipv4Addr) -> io::Result<()> {
     const QUESTION: &[u8] =
         b"\0\x01\x01\0\0\x01\0\0\0\0\0\0\x05probe\x07default\x03svc\x07cluster\x05local\0\0\x01\0\x01";
-    let (mut times, mut answer) = (Vec::new(), [0; 512]);
+    let mut times = Vec::new();
+    let mut answer = [0; 512];
     for _ in 0..2_000 {
         let socket = UdpSocket::bind("0.0.0.0:0")?;
         socket.set_read_timeout(Some(Duration::from_secs(5)))?;

@@ -41,7 +41,8 @@ struct Progress {
 }
 
 async fn show(greeting: &Greeting, client: &Client) -> kube::Result<Action> {
-    let (name, apply) = (greeting.name_any(), PatchParams::apply("greeter").force());
+    let name = greeting.name_any();
+    let apply = PatchParams::apply("greeter").force();
     let metadata = json!({"name": name, "ownerReferences": [greeting.controller_owner_ref(&())]});
     let map =
         json!({"apiVersion": "v1", "kind": "ConfigMap", "metadata": metadata, "data": {"text": greeting.spec.text}});
@@ -53,7 +54,9 @@ async fn show(greeting: &Greeting, client: &Client) -> kube::Result<Action> {
 }
 
 async fn say_goodbye(greeting: &Greeting, client: &Client) -> kube::Result<Action> {
-    let (reason, action, note) = ("Goodbye".into(), "Delete".into(), Some(greeting.spec.text.clone()));
+    let reason = "Goodbye".into();
+    let action = "Delete".into();
+    let note = Some(greeting.spec.text.clone());
     let event = Event { type_: EventType::Normal, reason, note, action, secondary: None };
     Recorder::new(client.clone(), "greeter".into()).publish(&event, &greeting.object_ref(&())).await?;
     Ok(Action::await_change())
@@ -95,8 +98,8 @@ async fn an_operator_keeps_its_objects() {
     assert!(Discovery::new(client.clone()).run().await.expect("discovered").has_group("example.com"));
     let operator = tokio::spawn(operate(client.clone()));
 
-    let (greetings, maps) =
-        (Api::<Greeting>::default_namespaced(client.clone()), Api::<ConfigMap>::default_namespaced(client.clone()));
+    let greetings = Api::<Greeting>::default_namespaced(client.clone());
+    let maps = Api::<ConfigMap>::default_namespaced(client.clone());
     let set = async |text: &str| {
         greetings
             .patch(

@@ -135,7 +135,9 @@ fn exec_at_node(socket: &Path) -> Result<(), String> {
 }
 
 async fn exec_end_to_end(cluster: &Cluster) -> Result<(), String> {
-    let (namespace, name, container) = ("default".to_owned(), "hands".to_owned(), "app".to_owned());
+    let namespace = "default".to_owned();
+    let name = "hands".to_owned();
+    let container = "app".to_owned();
     let command = vec!["true".to_owned()];
     let start = ExecStart { namespace, pod: name, container, command, ..ExecStart::default() };
     let mut exec = cluster.client().exec(start).await.map_err(|error| error.to_string())?;

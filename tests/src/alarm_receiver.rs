@@ -140,12 +140,14 @@ impl Drop for AlarmReceiver {
 /// The news in the taken messages of Alertmanager's format, without test messages. Each message has all open alarms
 /// again, so an open alarm counts once. Count the requests to find a repeated message.
 pub fn news_in(requests: &[ReceivedRequest]) -> Vec<AlarmNews> {
-    let (mut open, mut news) = (BTreeSet::new(), Vec::new());
+    let mut open = BTreeSet::new();
+    let mut news = Vec::new();
     for request in requests.iter().filter(|request| request.is_taken) {
         let body: Json = serde_json::from_str(&request.body).unwrap_or_default();
         for alert in body["alerts"].as_array().into_iter().flatten() {
             let text = |pointer| alert.pointer(pointer).and_then(Json::as_str).unwrap_or_default().to_owned();
-            let (is_end, kind) = (text("/status") == "resolved", text("/labels/alertname"));
+            let is_end = text("/status") == "resolved";
+            let kind = text("/labels/alertname");
             if is_end {
                 open.remove(&text("/fingerprint"));
             }

@@ -72,7 +72,9 @@ impl Capture {
     /// With the first such packets.
     pub fn assert_hides(&self, marker: &str, forbidden: &str) {
         if self.has(marker) {
-            let (all, mut head, mut shown) = (self.read(&["-A"]), "", Vec::new());
+            let all = self.read(&["-A"]);
+            let mut head = "";
+            let mut shown = Vec::new();
             for line in all.lines() {
                 if line.contains(" IP ") || line.contains(" IP6 ") {
                     head = line;

@@ -254,7 +254,8 @@ impl Cluster {
     /// When something remains.
     pub async fn leaves_nothing(&self, pod: &Pod) {
         let names = self.local.names();
-        let (run, data) = (names.run(), names.data());
+        let run = names.run();
+        let data = names.data();
         wait::until(&format!("pod {} to leave nothing", pod.name()), || async {
             let left = crate::kernel::remains(pod.uid(), &[&run, &data]);
             if left.is_empty() { Ok(()) } else { Err(left.join("\n")) }
@@ -285,7 +286,8 @@ pub async fn exec(client: &Client, pod: &str, container: &str, command: &[&str])
         ..ExecStart::default()
     };
     let mut exec = client.exec(start).await.map_err(|error| error.to_string())?;
-    let (mut output, mut errors) = (Vec::new(), Vec::new());
+    let mut output = Vec::new();
+    let mut errors = Vec::new();
     loop {
         match exec.next().await.map_err(|error| error.to_string())? {
             ExecOutput::Stdout(data) => output.extend_from_slice(&data),

@@ -20,7 +20,8 @@ impl Cluster {
     pub fn cut_link(&self, node: &str, is_cut: bool) {
         let index = self.local.options().nodes.iter().position(|known| known.name == node).expect("a node");
         let names = self.local.names();
-        let (switch, port) = (names.switch_netns(), names.switch_port(index));
+        let switch = names.switch_netns();
+        let port = names.switch_port(index);
         let change: &[&str] = if is_cut { &["nomaster"] } else { &["master", "switch"] };
         let done = Command::new("ip").args(["-n", &switch, "link", "set", &port]).args(change).output();
         let done = done.expect("ip starts");

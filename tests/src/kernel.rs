@@ -160,7 +160,8 @@ pub fn remains_of(names_pod: &dyn Fn(&str) -> bool, roots: &[&Path]) -> Vec<Stri
 
 /// The directories of all cgroups in every hierarchy, each as a line `cgroup PATH`.
 pub fn cgroup_directories() -> Vec<String> {
-    let (mut found, mut dirs) = (Vec::new(), vec![PathBuf::from("/sys/fs/cgroup")]);
+    let mut found = Vec::new();
+    let mut dirs = vec![PathBuf::from("/sys/fs/cgroup")];
     while let Some(dir) = dirs.pop() {
         let entries = fs::read_dir(&dir).into_iter().flatten().flatten();
         dirs.extend(

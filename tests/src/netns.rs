@@ -53,7 +53,8 @@ impl Netns {
     /// When a command of the script fails. The error has the script and all that it has printed.
     pub fn try_run(&self, script: &str) -> Result<String, String> {
         let output = self.command("sh").args(["-ec", script]).output().map_err(|error| format!("nsenter: {error}"))?;
-        let (printed, errors) = (text(&output.stdout), text(&output.stderr));
+        let printed = text(&output.stdout);
+        let errors = text(&output.stderr);
         if output.status.success() {
             Ok(printed)
         } else {

@@ -41,7 +41,8 @@ impl Rest {
         let header = if method == "GET" { http::header::ACCEPT } else { http::header::CONTENT_TYPE };
         let request =
             http::Request::builder().method(method).uri(path).header(header, media_type).body(Body::new(body));
-        let (request, mut channel) = (request.map_err(|error| format!("{path}: {error}"))?, self.0.clone());
+        let request = request.map_err(|error| format!("{path}: {error}"))?;
+        let mut channel = self.0.clone();
         std::future::poll_fn(|context| channel.poll_ready(context)).await.map_err(|error| error.to_string())?;
         channel.call(request).await.map_err(|error| format!("{method} {path}: {error:?}"))
     }

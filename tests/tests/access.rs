@@ -358,7 +358,8 @@ impl Drop for NamedClusters {
 async fn a_cluster_that_stays_is_ended_by_its_name_or_number() {
     let names = NamedClusters(["a", "b"].map(|name| format!("test-{}-{name}", std::process::id())));
     let [first, second] = &names.0;
-    let (label, instead) = ("--agent-option=--label=disk=ssd", "--agent-option=--eviction-hard=");
+    let label = "--agent-option=--label=disk=ssd";
+    let instead = "--agent-option=--eviction-hard=";
     let up = |name: &str| minictl("", &["up", "--name", name, "--node=a", "--isolated", label, instead]);
     let servers = [first, second].map(|name| {
         let up = up(name);

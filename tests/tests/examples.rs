@@ -54,7 +54,8 @@ async fn helloworld_four_containers_work_together_and_only_the_killed_one_restar
     assert_eq!((last.exit_code, last.signal), (137, 9), "{last:?}");
     let after = kernel::containers(created.uid());
     for name in ["api", "compute", "log"] {
-        let (old, new) = (&before[name], after.get(name).unwrap_or_else(|| panic!("{name} is gone: {after:#?}")));
+        let old = &before[name];
+        let new = after.get(name).unwrap_or_else(|| panic!("{name} is gone: {after:#?}"));
         assert_eq!((old.pid, old.start_ticks), (new.pid, new.start_ticks), "{name} must not notice");
         assert_eq!(status(&again, name).restart_count, 0, "{name}");
     }
@@ -151,7 +152,8 @@ async fn shared_data_one_volume_one_address_two_root_file_systems() {
     }
     let processes = kernel::containers(created.uid());
     for (name, shared) in [("net", true), ("ipc", true), ("uts", true), ("mnt", false), ("pid", false)] {
-        let (reader, writer) = (processes["reader"].namespaces[name], processes["writer"].namespaces[name]);
+        let reader = processes["reader"].namespaces[name];
+        let writer = processes["writer"].namespaces[name];
         assert_eq!(reader == writer, shared, "namespace {name}: {processes:#?}");
     }
     let refused = cluster.exec("shared-data", "reader", &["touch", "/html/x"]).await.expect_err("read-only there");
@@ -198,7 +200,8 @@ async fn sidecar_starts_before_the_app_ends_after_it_and_does_not_hold_the_pod_o
         let state = status(&done, name).state.clone().expect("it has a state");
         state.terminated.unwrap_or_else(|| panic!("{name} has not ended: {:#?}", done.status()))
     };
-    let (app, collector) = (ended("app"), ended("log-collector"));
+    let app = ended("app");
+    let collector = ended("log-collector");
     let millis = |time: &Option<minipod_proto::v1::Time>| time.as_ref().expect("times are told").unix_ms();
     assert_eq!((app.exit_code, collector.exit_code), (0, 0));
     assert!(millis(&collector.started_at) <= millis(&app.started_at), "{collector:?} {app:?}");

@@ -158,7 +158,8 @@ fn cargo_install_takes_the_versions_of_the_workspace() {
     assert!(tree.status.success(), "{advice}: {}", String::from_utf8_lossy(&tree.stderr));
     assert!(tree.stdout.starts_with(concat!("minipod v", env!("CARGO_PKG_VERSION"), " ").as_bytes()), "{advice}");
     let read = |file| fs::read_to_string(root().join(file)).expect(file);
-    let (ours, theirs) = (read("Cargo.lock"), read("deploy/cargo-install/Cargo.lock"));
+    let ours = read("Cargo.lock");
+    let theirs = read("deploy/cargo-install/Cargo.lock");
     let other: Vec<&str> = theirs.lines().filter(|line| line.starts_with("checksum") && !ours.contains(line)).collect();
     assert!(other.is_empty(), "{advice}: {other:?}");
 }

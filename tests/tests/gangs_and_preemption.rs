@@ -100,7 +100,8 @@ impl History {
 /// Follows every change of every pod until `want` gangs have been bound and no change has come for three seconds.
 async fn audit(client: Client, revision: i64, want: usize) -> History {
     let mut watch = client.watch::<Pod>(&Query::all(), revision).await.expect("watched");
-    let (mut history, mut at) = (History::default(), revision);
+    let mut history = History::default();
+    let mut at = revision;
     loop {
         let patience = if history.gangs() < want { wait::PATIENCE } else { Duration::from_secs(3) };
         let Ok(change) = tokio::time::timeout(patience, watch.next()).await else { return history };
@@ -232,7 +233,8 @@ async fn victims_end_with_grace_and_the_room_is_kept_meanwhile() {
     // During the victim's grace period, the preempting pod is nominated for the node. Both pods' conditions give the
     // reason.
     let victim = wait::until("the victim to be marked", || async {
-        let (low, high) = (cluster.pod("low").await?, cluster.pod("high").await?);
+        let low = cluster.pod("low").await?;
+        let high = cluster.pod("high").await?;
         let marked = low.is_terminating() && low.condition_true("DisruptionTarget");
         let nominated = high.status().nominated_node_name == "node-a";
         if marked && nominated { Ok(low) } else { Err(format!("{:#?} {:#?}", low.status(), high.status())) }
@@ -267,7 +269,8 @@ async fn victims_end_with_grace_and_the_room_is_kept_meanwhile() {
     let applied = cluster.minictl(&["apply", "-f", &file.path().to_string_lossy()]);
     assert!(applied.status.success(), "{}", text(&applied.stderr));
     let evicted = cluster.minictl(&["evict", "high"]);
-    let (out, err) = (text(&evicted.stdout), text(&evicted.stderr));
+    let out = text(&evicted.stdout);
+    let err = text(&evicted.stderr);
     assert!(
         !evicted.status.success() && err.contains("the disruption budget all needs 1 healthy pods and has 1"),
         "{out}{err}"
@@ -280,7 +283,8 @@ async fn victims_end_with_grace_and_the_room_is_kept_meanwhile() {
     let deleted = cluster.minictl(&["delete", "pdb", "all"]);
     assert!(deleted.status.success(), "{}", text(&deleted.stderr));
     let drained = cluster.minictl(&["drain", "node-a"]);
-    let (out, err) = (text(&drained.stdout), text(&drained.stderr));
+    let out = text(&drained.stdout);
+    let err = text(&drained.stderr);
     assert!(
         drained.status.success() && out.contains("pod \"default/high\" evicted") && out.contains("node/node-a drained"),
         "{out}{err}"

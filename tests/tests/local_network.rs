@@ -150,7 +150,8 @@ async fn pods_of_two_nodes_meet_behind_dockers_rules() {
     }
     let mut namespaces = Namespaces(Vec::new());
     let machine = machine_with_dockers_rules(&mut namespaces);
-    let (left, right) = (namespaces.add("l"), namespaces.add("r"));
+    let left = namespaces.add("l");
+    let right = namespaces.add("r");
     ip(&["-n", &machine, "link", "add", "bridge", "type", "bridge"]);
     ip(&["-n", &machine, "link", "set", "bridge", "up"]);
     // First check that these rules really block packets on a bridge. Otherwise the rest of the test would prove

@@ -30,7 +30,8 @@ fn a_user_without_root_gets_a_cluster_that_collects_garbage_and_ends_namespaces(
     let dir = tempfile::Builder::new().prefix("it's $here").tempdir().expect("a directory");
     fs::set_permissions(&dir, Permissions::from_mode(0o1777)).expect("a mode");
     for program in ["minictl", "minipod-apiserver", "minipod-scheduler"] {
-        let (from, to) = (bin_dir().join(program).canonicalize().expect("built"), dir.path().join(program));
+        let from = bin_dir().join(program).canonicalize().expect("built");
+        let to = dir.path().join(program);
         fs::hard_link(&from, &to).or_else(|_| fs::copy(&from, &to).map(drop)).expect("a copy");
     }
     let script = PAGE.split("```").nth(1).and_then(|block| block.strip_prefix("sh")).expect("a script");

@@ -105,7 +105,8 @@ async fn create_pods(client: Client) {
 /// when no more are being bound.
 async fn audit(client: Client, revision: i64) -> usize {
     let mut watch = client.watch::<Pod>(&Query::all(), revision).await.expect("watched");
-    let (mut node_of, mut used) = (HashMap::<String, String>::new(), HashMap::<String, i64>::new());
+    let mut node_of = HashMap::<String, String>::new();
+    let mut used = HashMap::<String, i64>::new();
     let mut last = revision;
     loop {
         let patience = if node_of.len() < FIT { wait::PATIENCE } else { Duration::from_secs(5) };
@@ -192,7 +193,8 @@ async fn six_schedulers_at_two_servers_break_no_rule_between_pods() {
     let channel = Endpoint::from_shared(first).expect("an address").connect_lazy();
     let mut nodes = Vec::new();
     for index in 0..ZONED_NODES {
-        let (name, zone) = (format!("hollow-{index}"), format!("z{}", index % ZONES));
+        let name = format!("hollow-{index}");
+        let zone = format!("z{}", index % ZONES);
         let allocatable = [("cpu", "64"), ("memory", "65536Mi"), ("pods", "110")];
         let shape = Shape { name: &name, allocatable: &allocatable, labels: &[("zone", &zone)] };
         nodes.push(HollowNode::join_as(channel.clone(), shape, std::sync::Arc::new(|_| {})).await.expect("it joins"));
@@ -229,7 +231,8 @@ async fn six_schedulers_at_two_servers_break_no_rule_between_pods() {
 async fn audit_rules(client: Client, revision: i64, mut world: reference::World) -> usize {
     let mut watch = client.watch::<Pod>(&Query::all(), revision).await.expect("watched");
     let mut bound = HashSet::new();
-    let (mut at, mut new_bindings) = (revision, Vec::new());
+    let mut at = revision;
+    let mut new_bindings = Vec::new();
     let mut check_transaction = |at: i64, new_bindings: &mut Vec<(Pod, String)>| {
         let judged = world.bind_in_some_order(&std::mem::take(new_bindings));
         judged.unwrap_or_else(|broken| panic!("revision {at} breaks a rule: {broken}"));

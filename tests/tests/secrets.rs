@@ -52,7 +52,8 @@ impl Server {
     }
 
     fn start_on(&mut self, etcd: &str, more: &[&str]) {
-        let (store, dir) = (format!("--store=etcd://{etcd}"), format!("--data-dir={}", self.dir.display()));
+        let store = format!("--store=etcd://{etcd}");
+        let dir = format!("--data-dir={}", self.dir.display());
         self.start(&[&[store.as_str(), &dir], more].concat());
     }
 }

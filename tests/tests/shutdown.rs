@@ -99,7 +99,8 @@ async fn pods_end_in_order_and_move_or_wait_for_their_node() {
     let dir = tempfile::tempdir().expect("a directory");
     let dir = dir.path();
     // These two pods end when the test creates the file `go`.
-    let (waits, long) = ("until [ -e /dir/go ]; do sleep 0.1; done; exit 0", "terminationGracePeriodSeconds: 600");
+    let waits = "until [ -e /dir/go ]; do sleep 0.1; done; exit 0";
+    let long = "terminationGracePeriodSeconds: 600";
     let patient = "tolerations: [{operator: Exists, effect: NoExecute, tolerationSeconds: 3600}]";
     let slow = start(&cluster, dir, noting(dir, "slow", waits, long)).await;
     let mover = start(&cluster, dir, movable(noting(dir, "mover", waits, long))).await;

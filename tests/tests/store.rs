@@ -396,15 +396,17 @@ fn the_store_is_served_beyond_this_machine_with_certificates_alone() {
     assert!(made.status.success(), "{}", text(&made.stderr));
     let file = |name: &str| certs.join(name).to_string_lossy().into_owned();
     let mut server = Server::new(&root, "tls");
-    let (cert, key, ca) = (file("server.pem"), file("server-key.pem"), file("ca.pem"));
+    let cert = file("server.pem");
+    let key = file("server-key.pem");
+    let ca = file("ca.pem");
     let flags = [
         format!("--store-cert-file={cert}"),
         format!("--store-key-file={key}"),
         format!("--store-trusted-ca-file={ca}"),
     ];
     // The server listens on all addresses. Clients use 127.0.0.1, which the certificate names.
-    let (dir, store) =
-        (format!("--data-dir={}", server.dir.display()), format!("--store-listen=0.0.0.0:{}", server.store));
+    let dir = format!("--data-dir={}", server.dir.display());
+    let store = format!("--store-listen=0.0.0.0:{}", server.store);
     server.start(&["--store=embedded", &dir, &store, &flags[0], &flags[1], &flags[2]]);
     server.must_apply(&root, "one", "x");
     let endpoint = server.endpoint();

@@ -50,7 +50,8 @@ async fn the_use_of_pods_and_nodes_is_measured_and_sorted() {
     // The other node's figures come although one node is gone.
     cluster.local.daemon("b").expect("an agent").kill();
     let output = cluster.minictl(&["top", "nodes", "--no-headers"]);
-    let (table, warning) = (text(&output.stdout), text(&output.stderr));
+    let table = text(&output.stdout);
+    let warning = text(&output.stderr);
     assert!(output.status.success() && warning.contains("no figures of node b"), "{table}{warning}");
     assert_eq!(table.lines().map(|line| line.contains("<unknown>")).collect::<Vec<_>>(), [false, true]);
     cluster.local.stop().expect("taken down");

@@ -91,12 +91,13 @@ impl Collector {
         let spans = || all.iter().filter(|(_, span)| hex(&span.trace_id) == id);
         let by_id: BTreeMap<&[u8], _> = spans().map(|one| (one.1.span_id.as_slice(), one)).collect();
         let path = |leaf: &(String, Span)| {
-            let (mut one, mut names) = (leaf, Vec::new());
+            let mut one = leaf;
+            let mut names = Vec::new();
             loop {
                 let (service, span) = one;
                 assert!(span.start_time_unix_nano <= span.end_time_unix_nano, "{span:?}");
-                let (service, container) =
-                    (service.replace("minipod-", ""), attribute(&span.attributes, "k8s.container.name"));
+                let service = service.replace("minipod-", "");
+                let container = attribute(&span.attributes, "k8s.container.name");
                 let has_failed = span.status.as_ref().is_some_and(|status| !status.message.is_empty());
                 let name = format!("{service} {} {container}", span.name);
                 names.insert(0, format!("{}{}", name.trim_end(), if has_failed { "!" } else { "" }));
@@ -137,7 +138,8 @@ fn hex(bytes: &[u8]) -> String {
 fn write_starters(dir: &Path) {
     std::fs::write(dir.join("environment"), "").expect("written");
     for name in ["minipod-apiserver", "minipod-scheduler", "minipod-nodeagent"] {
-        let (environment, program) = (dir.join("environment"), bin_dir().join(name));
+        let environment = dir.join("environment");
+        let program = bin_dir().join(name);
         let script = format!("#!/bin/sh\nset -a\n. '{}'\nexec '{}' \"$@\"\n", environment.display(), program.display());
         std::fs::write(dir.join(name), script).expect("written");
         std::fs::set_permissions(dir.join(name), std::fs::Permissions::from_mode(0o755)).expect("permitted");
@@ -222,7 +224,8 @@ async fn a_pod_has_one_trace_and_a_timeline() {
 }
 
 async fn a_request_through_the_gateway_joins_the_trace_of_its_client(cluster: &Cluster, collector: &Collector) {
-    let (trace, span) = ("99998888777766665555444433332222", CALLER.1);
+    let trace = "99998888777766665555444433332222";
+    let span = CALLER.1;
     cluster.create_all(&ingress("web", "web.localhost")).await;
     let node = cluster.local.names().node_ip(0);
     // The Ingress has no Service, which does not matter here.

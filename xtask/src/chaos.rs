@@ -35,7 +35,10 @@ fn parse<'a>(arguments: &[&'a str]) -> Result<Request<'a>, String> {
     if arguments == ["--all"] {
         return Ok(Request::All);
     }
-    let (mut name, mut seed, mut minutes, mut arguments) = (None, 1, None, arguments.iter());
+    let mut name = None;
+    let mut seed = 1;
+    let mut minutes = None;
+    let mut arguments = arguments.iter();
     while let Some(&argument) = arguments.next() {
         let mut number = || {
             let text = arguments.next().copied().unwrap_or_default();
@@ -117,7 +120,8 @@ fn all(program: &Program) -> Result<(), String> {
     })?;
     in_machine.into_iter().try_for_each(|(fault, seed)| record(&journal, &fault, seed, vm::clock(seed)))?;
 
-    let (results, path) = (read(), dir.join("results.md"));
+    let results = read();
+    let path = dir.join("results.md");
     std::fs::write(&path, table(&results)).map_err(|e| format!("write {}: {e}", path.display()))?;
     let failed = results.values().filter(|has_passed| !**has_passed).count();
     println!("{}\n{} passed, {failed} failed", table(&results), results.len() - failed);

@@ -15,7 +15,8 @@ const SUITE: &str = "bookworm";
 /// # Errors
 /// When this machine's package archive cannot be reached.
 pub fn build() -> Result<(), String> {
-    let (root, draft) = (images::dir().join("debian"), images::dir().join("debian.new"));
+    let root = images::dir().join("debian");
+    let draft = images::dir().join("debian.new");
     if root.is_dir() {
         return Ok(());
     }

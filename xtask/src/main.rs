@@ -123,7 +123,8 @@ fn picture() -> Result<(), String> {
     const MAX_BYTES: u64 = 150_000;
     setup::install(setup::PICTURE)?;
     suite::test(&["page::picture::"])?;
-    let (made, kept) = (run::target().join("test/page/picture.png"), run::root().join("docs/page.png"));
+    let made = run::target().join("test/page/picture.png");
+    let kept = run::root().join("docs/page.png");
     let mut reduce = std::process::Command::new("pngquant");
     run::command(reduce.args(["--force", "--nofs", "--strip", "--output"]).arg(&kept).arg(made))?;
     let bytes = kept.metadata().map_err(|e| format!("read {}: {e}", kept.display()))?.len();

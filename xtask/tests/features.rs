@@ -25,7 +25,8 @@ fn name(line: &str) -> &str {
 
 #[test]
 fn the_tests_of_each_crate_have_the_features_of_the_workspace() {
-    let (whole, members) = (features("--workspace"), tree(&["--workspace", "--depth=0"]));
+    let whole = features("--workspace");
+    let members = tree(&["--workspace", "--depth=0"]);
     assert!(members.len() > 40, "{members:?}");
     let mut wanted = BTreeSet::new();
     // The fuzz targets have no tests.

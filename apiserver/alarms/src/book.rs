@@ -110,7 +110,8 @@ impl AlarmBook {
             }
             let named = self.alarms.iter().filter(|known| known.kind == alarm.kind && !known.id.is_empty()).count();
             if named < NAMED_ALARMS {
-                let (since, flapping) = (alarm.since.or(Some(now.wall)), self.ended.contains_key(&alarm.id));
+                let since = alarm.since.or(Some(now.wall));
+                let flapping = self.ended.contains_key(&alarm.id);
                 self.alarms.push(Alarm { since, flapping, ..alarm.clone() });
             } else {
                 self.add_further(alarm, now);

@@ -238,7 +238,8 @@ impl Courier {
         if !is_sender && self.stored.sender != self.id {
             return self.stored.clone();
         }
-        let (sender, alarms) = (self.stored.sender.clone(), self.book.alarms.clone());
+        let sender = self.stored.sender.clone();
+        let alarms = self.book.alarms.clone();
         let status = AlarmTargetStatus { sender, alarms, ..self.status.clone() };
         // Without summaries, the servers would take an idle target from each other again and again.
         let claims = status != self.stored || sight.own_summary.is_some() || self.book.due(self.unit()).is_some();
@@ -254,7 +255,8 @@ impl Courier {
 
     /// Returns when the next message about this server's store is due.
     fn follow_outage(&mut self, sight: &CourierSight<'_>) -> Option<Duration> {
-        let (now, unit) = (sight.now, self.unit());
+        let now = sight.now;
+        let unit = self.unit();
         let lacks_store = sight.lacks_store || self.is_unreachable;
         self.lacks_store_since = lacks_store.then(|| self.lacks_store_since.unwrap_or(now));
         if lacks_store {
@@ -292,7 +294,9 @@ impl Courier {
 
     /// Returns when the next message or heartbeat is due.
     fn follow_problems(&mut self, sight: &CourierSight<'_>) -> Option<Duration> {
-        let (now, unit, namespaces) = (sight.now, self.unit(), &sight.target.spec.namespaces);
+        let now = sight.now;
+        let unit = self.unit();
+        let namespaces = &sight.target.spec.namespaces;
         let due = if self.heartbeat().is_some() {
             self.book = AlarmBook::default();
             (!sight.lacks_room).then_some(self.next_heartbeat)
@@ -345,7 +349,8 @@ impl Courier {
 
     /// Takes the result of [`CourierStep::Send`].
     pub fn delivered(&mut self, failure: Option<&DeliveryFailure>, now: Moment) {
-        let (unit, heartbeat) = (self.unit(), self.heartbeat());
+        let unit = self.unit();
+        let heartbeat = self.heartbeat();
         self.retry = failure.map_or_else(Retry::default, |failure| {
             let pause = unit * 2_u32.saturating_pow(self.retry.failures).min(RETRY_UNITS);
             let pause = pause.min(heartbeat.unwrap_or(pause)).max(failure.demanded_pause.min(LONGEST_DEMANDED_PAUSE));

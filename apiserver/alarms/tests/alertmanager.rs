@@ -37,13 +37,17 @@ fn our_requests() -> Vec<AlarmRequest> {
             command: "minictl why a".to_owned(),
             ..Problem::default()
         });
-    let (mut courier, mut requests) = (Courier::new("a", "a", Duration::ZERO, &target, at(0)), Vec::new());
+    let mut courier = Courier::new("a", "a", Duration::ZERO, &target, at(0));
+    let mut requests = Vec::new();
     for second in 0..900_u32 {
         let problems = &problems[second as usize / 300..];
         let list = FoundList { problems, undecided: &[], is_certain: true, in_namespace: |_, _| None };
-        let (now, findings) = (at(second), Findings::new(&target, list));
+        let now = at(second);
+        let findings = Findings::new(&target, list);
         let (lacks_store, lacks_room, sender_summary, own_summary) = Default::default();
-        let (target, findings, secret) = (&mut target, &findings, Ok(1));
+        let target = &mut target;
+        let findings = &findings;
+        let secret = Ok(1);
         match courier.next(&CourierSight {
             now,
             target,

@@ -49,7 +49,8 @@ async fn a_request_has_the_method_and_the_login_of_its_target() {
 
 #[tokio::test]
 async fn a_bad_answer_is_a_failure_that_does_not_show_the_url() {
-    let (server, elsewhere) = (AlarmReceiver::start().await, AlarmReceiver::start().await);
+    let server = AlarmReceiver::start().await;
+    let elsewhere = AlarmReceiver::start().await;
     let url = format!("{}?key=qu%65ry-key", server.url());
     let receiver = receiver(&[("url", &url), ("token", "tk_token")]).expect("valid");
     let answering = |head: &str, body: &str| ReceiverMood::Answering(head.to_owned(), body.to_owned());
@@ -92,8 +93,10 @@ async fn tls_needs_a_certificate_that_the_machine_or_the_secret_trusts() {
     let config = config.with_safe_default_protocol_versions().expect("versions").with_no_client_auth();
     let acceptor =
         TlsAcceptor::from(Arc::new(config.with_single_cert(vec![made.cert.der().clone()], key).expect("TLS")));
-    let (server, listener) = (AlarmReceiver::start().await, TcpListener::bind("127.0.0.1:0").await.expect("a port"));
-    let (port, state) = (listener.local_addr().expect("an address").port(), server.state());
+    let server = AlarmReceiver::start().await;
+    let listener = TcpListener::bind("127.0.0.1:0").await.expect("a port");
+    let port = listener.local_addr().expect("an address").port();
+    let state = server.state();
     tokio::spawn(async move {
         while let Ok((stream, _)) = listener.accept().await {
             if let Ok(stream) = acceptor.accept(stream).await {
@@ -115,7 +118,8 @@ async fn tls_needs_a_certificate_that_the_machine_or_the_secret_trusts() {
 
 #[tokio::test]
 async fn a_wrong_scheme_gets_the_right_one_as_advice() {
-    let (plain_refusal, tls_alert) = (&b"HTTP/1.1 400 Bad Request\r\n\r\n"[..], &[21, 3, 3, 0, 2, 2, 50][..]);
+    let plain_refusal = &b"HTTP/1.1 400 Bad Request\r\n\r\n"[..];
+    let tls_alert = &[21, 3, 3, 0, 2, 2, 50][..];
     for (scheme, answer, wanted) in [("https", plain_refusal, "with http://"), ("http", tls_alert, "with https://")] {
         let listener = TcpListener::bind("127.0.0.1:0").await.expect("a port");
         let url = format!("{scheme}://{}/", listener.local_addr().expect("an address"));

@@ -174,7 +174,8 @@ impl AuthCheck {
             self.check_rights(access, caller, vec![right])?;
             return named_list.map_or(Ok(()), |list| check_named_list(access, &caller.user, list));
         }
-        let (verb, path) = (&head.method.as_str().to_ascii_lowercase(), head.uri.path());
+        let verb = &head.method.as_str().to_ascii_lowercase();
+        let path = head.uri.path();
         match access.roles.policy().authorize_path(&PathRequest { user: &caller.user, verb, path }) {
             Decision::Denied { reason } if !caller.is_master() => Err(Status::permission_denied(reason)),
             _ => Ok(()),

@@ -82,7 +82,8 @@ impl http_body::Body for Replay {
     }
 
     fn size_hint(&self) -> SizeHint {
-        let (rest, read) = (self.rest.size_hint(), self.read.len() as u64);
+        let rest = self.rest.size_hint();
+        let read = self.read.len() as u64;
         let mut hint = SizeHint::new();
         hint.set_lower(rest.lower() + read);
         if let Some(upper) = rest.upper() {

@@ -110,7 +110,8 @@ impl Doors {
                     continue;
                 }
             };
-            let (door, sender) = (door.clone(), self.sender.clone());
+            let door = door.clone();
+            let sender = self.sender.clone();
             // Each client has its own task, so that a slow handshake delays nobody else.
             tokio::spawn(async move {
                 match door.open(stream, address).await {

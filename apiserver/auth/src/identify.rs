@@ -104,7 +104,8 @@ fn bearer_token(header: &str) -> Option<&str> {
 
 /// The user that a request wants to act as, and the rights that this needs; `None` without impersonation headers.
 pub(super) fn impersonation(headers: &HeaderMap) -> Result<Option<(User, Vec<Right>)>, Status> {
-    let (names, groups) = (texts(headers, IMPERSONATE_USER)?, texts(headers, IMPERSONATE_GROUP)?);
+    let names = texts(headers, IMPERSONATE_USER)?;
+    let groups = texts(headers, IMPERSONATE_GROUP)?;
     let name = match names.as_slice() {
         [] if groups.is_empty() => return Ok(None),
         [name] => name,

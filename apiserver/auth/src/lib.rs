@@ -64,7 +64,8 @@ impl Access {
     /// Until [`roles::Roles::refresh`] has read the roles of the cluster, the new `Access` admits only administrators.
     #[must_use]
     pub fn new(cache: Arc<Cache>, pki: PkiSlot, provider: Option<oidc::Provider>) -> Arc<Access> {
-        let (roles, long_calls) = (roles::Roles::new(Arc::clone(&cache)), recheck::LongCalls::default());
+        let roles = roles::Roles::new(Arc::clone(&cache));
+        let long_calls = recheck::LongCalls::default();
         Arc::new(Access { cache, pki, provider, long_calls, refusals: node_logins::Refusals::default(), roles })
     }
 }

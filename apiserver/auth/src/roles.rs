@@ -74,7 +74,8 @@ impl Roles {
 
     /// Builds a new policy if the roles or bindings in the cache have changed. Call it only after the cache is filled.
     pub fn refresh(&self) {
-        let (cache, mut source) = (&self.cache, lock(&self.source));
+        let cache = &self.cache;
+        let mut source = lock(&self.source);
         let revisions = Some(KINDS.into_iter().flat_map(|kind| cache.all(kind)).map(|entry| entry.revision).collect());
         if source.revisions == revisions {
             return;

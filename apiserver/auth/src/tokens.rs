@@ -40,7 +40,8 @@ impl Access {
     pub fn make_token(&self, wanted: WantedToken) -> Result<TokenResponse, Status> {
         let seconds = if wanted.seconds == 0 { DEFAULT_LIFE_S } else { wanted.seconds };
         if !LIFE_S.contains(&seconds) {
-            let (least, most) = (LIFE_S.start(), LIFE_S.end());
+            let least = LIFE_S.start();
+            let most = LIFE_S.end();
             return Err(Status::invalid_argument(format!(
                 "expirationSeconds: found {seconds}: want {least} to {most}, or 0 for {DEFAULT_LIFE_S}"
             )));

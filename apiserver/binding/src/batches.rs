@@ -28,9 +28,11 @@ pub struct BindingLoad<'a> {
 
 /// Makes batches that keep the order of the items.
 pub fn in_order<T>(items: Vec<T>, load_of: impl Fn(&T) -> BindingLoad<'_>, limits: TransactionLimits) -> Vec<Vec<T>> {
-    let (mut batches, mut nodes) = (Vec::<Vec<T>>::new(), BTreeSet::new());
+    let mut batches = Vec::<Vec<T>>::new();
+    let mut nodes = BTreeSet::new();
     // Keys and bytes of the last batch, without the keys of its nodes' ledgers.
-    let (mut keys, mut bytes) = (0_usize, 0_usize);
+    let mut keys = 0_usize;
+    let mut bytes = 0_usize;
     for item in items {
         let load = load_of(&item);
         let keys_with_item = keys + load.keys + nodes.len() + usize::from(!nodes.contains(load.node));
@@ -60,7 +62,8 @@ pub fn by_node<T>(items: Vec<T>, load_of: impl Fn(&T) -> BindingLoad<'_>, limits
     }
     let mut batches: Vec<Vec<T>> = Vec::new();
     // Keys and bytes of the last batch. `keys` begins at the limit, so the first group starts a batch.
-    let (mut keys, mut bytes) = (limits.keys, 0_usize);
+    let mut keys = limits.keys;
+    let mut bytes = 0_usize;
     for mut group in nodes.into_values() {
         while !group.is_empty() {
             let (count, group_keys, group_bytes) = fitting_prefix(group.iter().map(&load_of), limits);
@@ -90,7 +93,9 @@ fn fitting_prefix<'a>(
     loads: impl Iterator<Item = BindingLoad<'a>>,
     limits: TransactionLimits,
 ) -> (usize, usize, usize) {
-    let (mut count, mut keys, mut bytes) = (0, 0, 0_usize);
+    let mut count = 0;
+    let mut keys = 0;
+    let mut bytes = 0_usize;
     for load in loads {
         if count > 0 && (keys + load.keys + 1 > limits.keys || bytes.saturating_add(load.bytes) > limits.bytes) {
             break;
@@ -115,7 +120,8 @@ mod tests {
         let items = given.split_whitespace().map(|word| {
             let mut parts = word.split(':');
             let name = parts.next().and_then(|name| name.chars().next()).expect("a name");
-            let (node, bytes) = (parts.next().expect("a node"), parts.next().expect("a size"));
+            let node = parts.next().expect("a node");
+            let bytes = parts.next().expect("a size");
             let keys = parts.next().map_or(1, |keys| keys.parse().expect("a number"));
             (name, node, bytes.parse().expect("a number"), keys)
         });

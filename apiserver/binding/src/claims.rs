@@ -240,8 +240,8 @@ mod tests {
             (0..6).map(|position| claims.admits(position, node).err().unwrap_or_default()).collect()
         };
         let on_a = "the data of persistentvolumeclaim \"on-a\" is on node a";
-        let (ends, none) =
-            ("persistentvolumeclaim \"ends\" is being deleted", "persistentvolumeclaim \"none\" not found");
+        let ends = "persistentvolumeclaim \"ends\" is being deleted";
+        let none = "persistentvolumeclaim \"none\" not found";
         assert_eq!(refusals(&claims, "a"), ["", "", "", "", ends, none]);
         assert_eq!(refusals(&claims, "b"), ["", "", on_a, on_a, ends, none]);
         claims.place(0, "a");

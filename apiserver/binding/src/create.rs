@@ -116,7 +116,8 @@ fn outcome(result: &BindResult, key: &str, node: &str) -> Result<(), ApiError> {
 /// The reason why a node refuses a pod that names it, apart from resources. It checks what a kubelet checks: the node
 /// selector, the node affinity and the taints with the effect NoExecute.
 fn refusal(pod: &Pod, node: &Node) -> Option<String> {
-    let (spec, name) = (pod.spec(), node.name());
+    let spec = pod.spec();
+    let name = node.name();
     if !scheduling::node_matches(spec, &node.meta().labels, name) {
         return Some(format!("node {name:?} is none that the pod's nodeSelector and node affinity allow"));
     }

@@ -60,7 +60,8 @@ pub fn judge_pod(item: &Item, entry: Option<&CachedObject>) -> Result<PodNeeds, 
         return refuse(Code::PodChanged, format!("pod {} has ended: {}", entry.key, pod.phase()));
     }
     if item.revision != 0 && item.revision < entry.spec_revision {
-        let (decided, now) = (item.revision, entry.spec_revision);
+        let decided = item.revision;
+        let now = entry.spec_revision;
         return refuse(
             Code::PodChanged,
             format!("the spec of pod {} is of revision {now}, not of {decided}", entry.key),

@@ -74,7 +74,8 @@ impl Candidate {
     /// A new pod that names its node.
     pub(super) fn new(pod: CachedObject, node: &str, needs: PodNeeds, namespace: Option<Guard>) -> Candidate {
         let meta = pod.object.meta();
-        let (uid, name) = (meta.uid.clone(), meta.name.clone());
+        let uid = meta.uid.clone();
+        let name = meta.name.clone();
         let item = Item { namespace: meta.namespace.clone(), pod: name, uid, revision: 0, node: node.to_owned() };
         Candidate { index: 0, item: Arc::new(item), pod: Arc::new(pod), needs, namespace }
     }
@@ -136,7 +137,9 @@ impl Binder {
             needs,
             namespace: None,
         };
-        let (mut candidates, mut done, mut to_reread) = (Vec::with_capacity(items.len()), Results::new(), Vec::new());
+        let mut candidates = Vec::with_capacity(items.len());
+        let mut done = Results::new();
+        let mut to_reread = Vec::new();
         for (index, ((item, key), cached)) in items.iter().zip(keys).zip(cached).enumerate() {
             match (decide::judge_pod(item, cached.as_deref()), cached) {
                 (Ok(needs), Some(pod)) => candidates.push(candidate(index, item, pod, needs)),
@@ -164,7 +167,9 @@ impl Binder {
     fn lanes(&self, candidates: Vec<Candidate>) -> Vec<Lane> {
         let rule_keys = self.registry.cache.rule_keys();
         let limit = self.registry.storage.max_ops();
-        let (mut without_rules, mut with_rules, mut conflict_keys) = (Vec::new(), Vec::new(), 0);
+        let mut without_rules = Vec::new();
+        let mut with_rules = Vec::new();
+        let mut conflict_keys = 0;
         for candidate in candidates {
             let own = self.conflict_keys_for(&rule_keys, &candidate);
             conflict_keys |= own;
@@ -193,7 +198,9 @@ impl Binder {
             candidates.iter().fold(0, |all, candidate| all | self.conflict_keys_for(&rule_keys, candidate));
         let nodes: BTreeSet<&str> = items.iter().map(|item| item.node.as_str()).collect();
         let claims: BTreeSet<&String> = candidates.iter().flat_map(|candidate| &candidate.needs.claims).collect();
-        let (pods, nodes, rules) = (items.len(), nodes.len(), 1 + conflict_keys.count_ones() as usize);
+        let pods = items.len();
+        let nodes = nodes.len();
+        let rules = 1 + conflict_keys.count_ones() as usize;
         let (claims, keys) = (claims.len(), pods + nodes + rules + claims.len());
         if keys > limit {
             return Err(ApiError::Invalid(format!(
@@ -216,7 +223,8 @@ impl Binder {
             }
         }
         for batch in lane.batches {
-            let (mut contention, spans) = (Contention::default(), begin_spans(&batch));
+            let mut contention = Contention::default();
+            let spans = begin_spans(&batch);
             let results = self.bind_batch(batch, &mut contention, all_or_none).await;
             end_spans(spans, &results);
             self.release(contention).await;
@@ -235,7 +243,8 @@ impl Binder {
             writers.push(self.registry.write_locks.lock(node).await);
         }
         let mut known = self.known_ledgers(&nodes);
-        let (mut min_revision, mut done) = (MinRevision::default(), Results::new());
+        let mut min_revision = MinRevision::default();
+        let mut done = Results::new();
         let mut backoff = Backoff::new(Duration::from_millis(2), Duration::from_millis(100));
         let mut failure = decide::result(Code::Conflict, format!("the store was contended {ATTEMPTS} times"));
         for attempt in 0..ATTEMPTS {
@@ -339,7 +348,8 @@ impl Binder {
         guards.extend(claims.guards());
         guards.extend(granted.iter().filter_map(|candidate| candidate.namespace.clone()));
         let now = self.registry.now();
-        let (mut writes, mut notes) = (Vec::with_capacity(guards.len()), Vec::with_capacity(guards.len()));
+        let mut writes = Vec::with_capacity(guards.len());
+        let mut notes = Vec::with_capacity(guards.len());
         let mut write = |key: Vec<u8>, value: Vec<u8>, decoded| {
             notes.push(self.registry.cache.note(key.clone(), &value, decoded));
             writes.push(KeyWrite::Put(key, value));
@@ -351,7 +361,8 @@ impl Binder {
             if claims.fail_over(*position) {
                 node_loss::require_lease(&mut pod, now);
             }
-            let (key, value) = (keys::object(Kind::Pod, &candidate.pod.key), pod.encode_to_vec());
+            let key = keys::object(Kind::Pod, &candidate.pod.key);
+            let value = pod.encode_to_vec();
             write(key, value, DecodedValue::Object(Box::new(pod.into())));
         }
         for (key, claim) in claims.placed() {
@@ -543,7 +554,8 @@ fn load(candidate: &Candidate) -> BindingLoad<'_> {
 /// `known.spec_revision` is still correct.
 fn with_known_spec_revision(mut read: CachedObject, known: Option<&CachedObject>) -> CachedObject {
     if let Some(known) = known {
-        let (old, new) = (known.object.meta(), read.object.meta());
+        let old = known.object.meta();
+        let new = read.object.meta();
         if old.uid == new.uid && old.generation == new.generation {
             read.spec_revision = known.spec_revision;
         }

@@ -47,7 +47,8 @@ impl Contention {
 impl Binder {
     /// Waits while another server holds one of these conflict keys. Returns whether it had to wait.
     pub(super) async fn wait_for_holds(&self, rule_keys: &RuleKeys, conflict_keys: ConflictKeys) -> bool {
-        let (mut rule_keys, mut has_waited) = (rule_keys.clone(), false);
+        let mut rule_keys = rule_keys.clone();
+        let mut has_waited = false;
         while let Some(until) = held_until(&rule_keys, conflict_keys, self.id.as_bytes(), Instant::now()) {
             has_waited = true;
             // Cancel safe. A hold expires after `HOLD`, even if it is still in the store.

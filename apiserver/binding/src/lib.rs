@@ -144,7 +144,9 @@ fn check(request: &BindBatchRequest) -> Result<Vec<String>, ApiError> {
     if Mode::try_from(request.mode).is_err() {
         return Err(ApiError::Invalid(format!("mode: {} is neither EACH (0) nor ALL (1)", request.mode)));
     }
-    let (mut problems, mut seen, mut keys) = (Vec::new(), BTreeSet::new(), Vec::with_capacity(request.items.len()));
+    let mut problems = Vec::new();
+    let mut seen = BTreeSet::new();
+    let mut keys = Vec::with_capacity(request.items.len());
     for (index, item) in request.items.iter().enumerate() {
         let key = keys::object_key(minipod_proto::Kind::Pod, &item.namespace, &item.pod);
         match key.and_then(|key| keys::check_name("node", &item.node).map(|()| key)) {

@@ -91,7 +91,8 @@ impl Binder {
             // Read the keys before the pods. A binding between the two reads then fails the transaction. In the other
             // order it would go unnoticed.
             let rule_keys = self.registry.cache.rule_keys();
-            let (mut keys_by_pod, mut missing) = (Vec::with_capacity(batch.len()), BTreeSet::new());
+            let mut keys_by_pod = Vec::with_capacity(batch.len());
+            let mut missing = BTreeSet::new();
             for candidate in batch {
                 let mut conflict_keys = matching_conflict_keys(&rule_keys.registered_rules, candidate);
                 let selectors = candidate.needs.pod_rules.iter().flat_map(|pod_rules| pod_rules.selectors());

@@ -63,7 +63,8 @@ impl Count {
     /// The counts, with the replicas of each controller in place of the pods that it has at present. Otherwise a budget
     /// would allow another eviction between the end of one pod and the creation of the next.
     fn with_replicas<'a>(&self, get: impl Fn(Kind, &str) -> Option<&'a DecodedObject>) -> Counted {
-        let (mut counted, mut workloads) = (self.pods, HashMap::new());
+        let mut counted = self.pods;
+        let mut workloads = HashMap::new();
         for (controller, pods) in self.controllers.iter().flatten() {
             let Some(direct) = controller.find(&get) else { continue };
             // During an update, several ReplicaSets share the replicas of their Deployment.

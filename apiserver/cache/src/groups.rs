@@ -118,7 +118,9 @@ mod tests {
 
     #[test]
     fn a_service_is_found_only_by_its_present_ports() {
-        let (mut index, mut before, key) = (GroupIndex::default(), Box::<[u64]>::default(), Arc::<str>::from("n/a"));
+        let mut index = GroupIndex::default();
+        let mut before = Box::<[u64]>::default();
+        let key = Arc::<str>::from("n/a");
         for (spec, want, is_exposed) in [
             ("type: LoadBalancer, ports: [{port: 80, nodePort: 30001}]", &[80, 30_001][..], true),
             ("type: NodePort, ports: [{port: 80, nodePort: 30002}]", &[30_002], false),

@@ -288,7 +288,8 @@ impl Cache {
     /// # Errors
     /// When it takes longer than 5 s. The message tells a slow feed from one that stands still.
     pub async fn reach(&self, revision: i64) -> Result<(), ApiError> {
-        let (before, mut known) = (self.revision(), self.revision.subscribe());
+        let before = self.revision();
+        let mut known = self.revision.subscribe();
         let reached = tokio::time::timeout(CATCH_UP, known.wait_for(|known| *known >= revision)).await;
         if matches!(reached, Ok(Ok(_))) {
             return Ok(());
@@ -349,7 +350,8 @@ impl Cache {
         const AT_ONCE: usize = 256;
         for kind in [Kind::Custom].into_iter().chain(Kind::ALL) {
             let state = self.read();
-            let (objects, limit) = (&state.kind(kind).objects, state.limits.decoded);
+            let objects = &state.kind(kind).objects;
+            let limit = state.limits.decoded;
             let decoded: Vec<_> = objects.values().filter(|entry| entry.object.is_decoded()).cloned().collect();
             drop(state);
             if decoded.len() > limit {
@@ -371,7 +373,8 @@ impl Cache {
     /// Objects of a kind that match a filter, in the order of their keys, and the revision of the cache.
     pub fn list(&self, kind: Kind, filter: &Filter) -> (Vec<Arc<CachedObject>>, i64) {
         let state = self.read();
-        let (mut entries, revision) = (state.candidates(kind, filter), state.revision);
+        let mut entries = state.candidates(kind, filter);
+        let revision = state.revision;
         // The selectors may have to decode many objects, and the feed must not wait for that.
         drop(state);
         entries.retain(|entry| filter.selects_entry(entry));
@@ -386,7 +389,8 @@ impl Cache {
     /// The disruption budgets of a namespace, each with the counts of its pods, and one pod. All are of
     /// the same revision.
     pub fn budgeted(&self, namespace: &str, pod: &str) -> (Vec<Budgeted>, Option<Arc<CachedObject>>) {
-        let (state, prefix) = (self.read(), format!("{namespace}/"));
+        let state = self.read();
+        let prefix = format!("{namespace}/");
         let budgets = state.kind(Kind::PodDisruptionBudget).with_prefix(&prefix);
         let counted = budgets.filter_map(|entry| Some((Arc::clone(entry), state.counted(namespace, &entry.key)?)));
         (counted.collect(), state.kind(Kind::Pod).objects.get(pod).cloned())
@@ -402,7 +406,8 @@ impl Cache {
     pub fn all_where(&self, kind: Kind, is_wanted: impl Fn(&CachedObject) -> bool) -> Vec<Arc<CachedObject>> {
         /// The cache is locked for so many objects at a time.
         const AT_ONCE: usize = 1_024;
-        let (mut wanted, mut start) = (Vec::new(), Bound::<Arc<str>>::Unbounded);
+        let mut wanted = Vec::new();
+        let mut start = Bound::<Arc<str>>::Unbounded;
         loop {
             let state = self.read();
             let mut rest = state.kind(kind).objects.range::<Arc<str>, _>((start, Bound::Unbounded));
@@ -425,7 +430,8 @@ impl Cache {
 
     /// The objects of all kinds in a namespace. For the empty name, these are all objects of the cluster.
     pub fn in_namespace(&self, namespace: &str) -> Vec<OfKind> {
-        let (state, prefix) = (self.read(), key_prefix(namespace));
+        let state = self.read();
+        let prefix = key_prefix(namespace);
         let of_kind = |kind: Kind| {
             // The key of a custom resource does not begin with its namespace.
             let entries = state.kind(kind).with_prefix(if kind == Kind::Custom { "" } else { &prefix });

@@ -150,7 +150,8 @@ impl KindState {
     /// Ids of the watchers that a change may concern, each once.
     fn concerned<'a>(&'a self, change: &'a CacheChange) -> impl Iterator<Item = u64> + 'a {
         let state = |entry: &'a Option<Arc<CachedObject>>| entry.as_deref();
-        let (before, after) = (state(&change.before), state(&change.after));
+        let before = state(&change.before);
+        let after = state(&change.after);
         let nodes = [before.map_or("", CachedObject::node), after.map_or("", CachedObject::node)];
         let second = if nodes[0] == nodes[1] { "" } else { nodes[1] };
         let of_nodes = [nodes[0], second].into_iter().filter(|node| !node.is_empty());
@@ -202,7 +203,8 @@ impl CacheState {
         from: i64,
     ) -> Result<Subscription, ApiError> {
         let revision = self.revision;
-        let (mut backlog, mut past) = (VecDeque::new(), VecDeque::new());
+        let mut backlog = VecDeque::new();
+        let mut past = VecDeque::new();
         if from == 0 {
             let present = self.candidates(kind, &filter).into_iter().filter(|entry| filter.selects_entry(entry));
             let mut initial: Vec<Delivery> =
@@ -290,7 +292,8 @@ impl CacheState {
     /// Applies changes and sends their events. Returns the number of watches that it has ended, because their clients
     /// were too slow or gone.
     pub fn apply(&mut self, decoded: Vec<DecodedChange>, revision: i64) -> u64 {
-        let (mut cut, now_us) = (0, minipod_component_base::clock::wall_us());
+        let mut cut = 0;
+        let now_us = minipod_component_base::clock::wall_us();
         let mut decoded = decoded.into_iter().peekable();
         while let Some(first) = decoded.next() {
             let at = first.revision;
@@ -373,9 +376,12 @@ impl CacheState {
         let key = Arc::clone(place.key());
         let before = match place {
             btree_map::Entry::Occupied(mut present) => {
-                let (before, after) = (present.get(), &entry);
-                let (old, new) = (&before.outline, &after.outline);
-                let (same_object, same_generation) = (old.uid == new.uid, old.generation == new.generation);
+                let before = present.get();
+                let after = &entry;
+                let old = &before.outline;
+                let new = &after.outline;
+                let same_object = old.uid == new.uid;
+                let same_generation = old.generation == new.generation;
                 // `get_mut` always succeeds, because the new entry is not shared yet.
                 if let Some(after) = Arc::get_mut(&mut entry) {
                     after.is_routine = after.follows_routinely(before);
@@ -467,7 +473,8 @@ impl CacheState {
         if kind == Kind::Node {
             self.index_node(key, before, after);
         }
-        let (old, new) = (before.map_or("", CachedObject::node), after.map_or("", CachedObject::node));
+        let old = before.map_or("", CachedObject::node);
+        let new = after.map_or("", CachedObject::node);
         if kind != Kind::Pod || old == new {
             return;
         }

@@ -510,7 +510,8 @@ async fn a_large_cache_keeps_the_bytes_of_a_running_pod() {
 
 #[test]
 fn a_write_with_a_noted_outline_is_not_decoded() {
-    let (cache, value) = (cache(Limits::default()), running_pod_bytes());
+    let cache = cache(Limits::default());
+    let value = running_pod_bytes();
     let whole = CachedObject::decode(Kind::Pod, "d/a", &value, 11).expect("decodes");
     let event = RawEvent { value: Some(value.clone()), ..gone(11, "a") };
     cache.note(event.key.clone(), &value, DecodedValue::Outline(Outline::of(&whole.object))).written();
@@ -531,7 +532,8 @@ async fn a_large_list_is_indexed_and_sent_to_nodes_without_staying_decoded() {
         pod.meta_mut().expect("metadata").owner_references.push(owner);
         Item { key: gone(0, name).key, value: pod.encode_inner(), revision: 11 }
     };
-    let (cache, mut listing) = (cache(Limits::default()), listing::ListDecoder::new(1));
+    let cache = cache(Limits::default());
+    let mut listing = listing::ListDecoder::new(1);
     listing.add(vec![item("a", "n")]);
     listing.add(vec![item("b", "m"), Item { value: vec![0xff], ..item("damaged", "n") }, item("c", "n")]);
     cache.replace(listing.finish().await.expect("a list"), 11);
@@ -582,7 +584,8 @@ async fn a_watch_can_skip_the_changes_that_mean_nothing_to_a_scheduler() {
     let cache = cache(Limits::default());
     let mut watch = cache.subscribe(Kind::Pod, pods("", "", ""), 10).expect("a watch");
     let mut pod = Pod::decode(running_pod_bytes().as_slice()).expect("a pod");
-    let (mut skipping, mut revision) = (Skipping::default(), 10);
+    let mut skipping = Skipping::default();
+    let mut revision = 10;
     let mut events_after = async |change: fn(&mut Pod)| {
         change(&mut pod);
         revision += 1;

@@ -104,7 +104,8 @@ impl<'a> Checker<'a> {
         let own = [OBJECT, JSON_PATCH].into_iter().find(|name| *name == message.type_name);
         for entry in &message.entries {
             let EntryExpr::StructField(field) = &entry.expr else { continue };
-            let (name, value) = (field.field.as_str(), self.infer(&field.value)?);
+            let name = field.field.as_str();
+            let value = self.infer(&field.value)?;
             if own != Some(JSON_PATCH) || name == "value" {
                 continue;
             }

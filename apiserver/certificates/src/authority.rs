@@ -221,8 +221,10 @@ pub(crate) mod tests {
     /// Checks a certificate as a client does that trusts `authority`.
     fn verify(authority: &Authority, chain: &str, name: &str) -> Result<(), webpki::Error> {
         let read = |pem: &str| CertificateDer::from_pem_slice(pem.as_bytes()).expect("PEM");
-        let (root, leaf) = (read(&authority.data[CA_KEY]), read(chain));
-        let (roots, leaf) = ([anchor_from_trusted_cert(&root)?], EndEntityCert::try_from(&leaf)?);
+        let root = read(&authority.data[CA_KEY]);
+        let leaf = read(chain);
+        let roots = [anchor_from_trusted_cert(&root)?];
+        let leaf = EndEntityCert::try_from(&leaf)?;
         let time = UnixTime::since_unix_epoch(Duration::from_secs(NOW.unsigned_abs()));
         let algorithms = [webpki::ring::ECDSA_P256_SHA256];
         leaf.verify_for_usage(&algorithms, &roots, &[], time, KeyUsage::server_auth(), None, None)?;
@@ -277,7 +279,8 @@ pub(crate) mod tests {
     #[test]
     fn foreign_contents_of_the_config_map_are_replaced() {
         let key = cluster_key();
-        let (ours, theirs) = (restore(&key, &BTreeMap::new(), "", NOW), authority());
+        let ours = restore(&key, &BTreeMap::new(), "", NOW);
+        let theirs = authority();
         let with =
             |name: &str, value: String| ours.data.clone().into_iter().chain([(name.to_owned(), value)]).collect();
         for certificate in [theirs.data[CA_KEY].clone(), ours.data[CA_KEY].clone() + &theirs.data[CA_KEY]] {

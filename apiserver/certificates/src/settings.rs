@@ -375,7 +375,8 @@ pub(crate) mod tests {
 
     #[test]
     fn a_bad_setting_of_the_dns_is_named_and_a_credential_is_never_shown() {
-        let (server, url) = (("acme-dns-server", "ns.example.org"), ("acme-dns-url", "https://dns.example.org"));
+        let server = ("acme-dns-server", "ns.example.org");
+        let url = ("acme-dns-url", "https://dns.example.org");
         let key = ("tsig-key", "hmac-sha256:acme:c2VjcmV0");
         for (data, want) in [
             (&[server, key][..], ""),

@@ -58,13 +58,15 @@ impl ImageRestore {
             Some(found) => read_saved_blob(found, blob),
             None => stream::iter([Err(Status::not_found("the destination has no backup of the cluster"))]).boxed(),
         };
-        let (mut is_restored, mut error) = (false, String::new());
+        let mut is_restored = false;
+        let mut error = String::new();
         for version in image.status.versions.iter().rev() {
             match self.keepers.refill(&image, version, &open).await {
                 Ok(is_filled) => is_restored |= is_filled,
                 Err(status) if version.current => error = status.message().to_owned(),
                 Err(status) => {
-                    let (name, reason) = (&image.spec.image, status.message());
+                    let name = &image.spec.image;
+                    let reason = status.message();
                     tracing::warn!(image = name, id = version.id, reason, "an older version is not restored");
                 }
             }

@@ -94,7 +94,8 @@ pub fn needs_definition(view: &dyn ClusterView, object: &Object, name: &str) -> 
 }
 
 pub(crate) fn plan(kind: Kind, key: &str, context: &PlanContext) -> ControllerPlan {
-    let (view, mut plan) = (context.view, ControllerPlan::default());
+    let view = context.view;
+    let mut plan = ControllerPlan::default();
     let Some(object) = view.get(kind, key) else { return plan };
     let meta = object.meta();
     let dependents = || -> Vec<SharedObject> {

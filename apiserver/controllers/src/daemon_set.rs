@@ -43,7 +43,10 @@ pub(crate) fn plan(set: &ReconciledObject<DaemonSet>, context: &PlanContext, pla
     let mut by_node: BTreeMap<&str, Pods> = BTreeMap::new();
     pods::pods(&owned).for_each(|pod| by_node.entry(node_of(pod.1)).or_default().push(pod));
     let nodes = context.view.list(Kind::Node, "");
-    let (mut places, mut unwanted, mut misplaced, mut ready) = (Vec::new(), Vec::new(), 0, 0);
+    let mut places = Vec::new();
+    let mut unwanted = Vec::new();
+    let mut misplaced = 0;
+    let mut ready = 0;
     for node in nodes.iter().filter_map(|node| node.as_node()) {
         let mut pods = by_node.remove(node.name()).unwrap_or_default();
         pods.sort_by_key(|(pod, _)| created_ms(pod));
@@ -106,7 +109,8 @@ fn update<'a>(set: &ReconciledObject<DaemonSet>, places: &[Place<'a>]) -> (Vec<&
     let is_rolling = strategy.r#type != UpdateStrategyType::OnDelete;
     let max_surge = strategy.rolling_update().max_surge().rounded_up(count(places));
     let max_unavailable = strategy.rolling_update().max_unavailable().rounded_up(count(places));
-    let (mut surged, mut outdated) = (Vec::new(), Vec::new());
+    let mut surged = Vec::new();
+    let mut outdated = Vec::new();
     let surges = is_rolling && max_surge > 0;
     let mut budget = count_to_usize(match surges {
         true => max_surge - count(places.iter().filter(|place| place.new.and(place.old).is_some())),
@@ -138,7 +142,9 @@ fn tolerate_trouble(spec: &mut PodSpec) {
         ("unschedulable", NO_SCHEDULE),
     ];
     for (name, effect) in for_all.into_iter().chain(spec.host_network.then_some(("network-unavailable", NO_SCHEDULE))) {
-        let (key, operator, effect) = (format!("node.kubernetes.io/{name}"), "Exists".to_owned(), effect.to_owned());
+        let key = format!("node.kubernetes.io/{name}");
+        let operator = "Exists".to_owned();
+        let effect = effect.to_owned();
         spec.tolerations.retain(|other| (&other.key, &other.effect) != (&key, &effect));
         spec.tolerations.push(Toleration { key, operator, effect, ..Toleration::default() });
     }

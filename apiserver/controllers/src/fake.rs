@@ -86,7 +86,8 @@ impl Cluster {
     }
 
     fn create(&mut self, mut object: Object) {
-        let (kind, meta) = (object.kind_of().expect("a kind"), object.meta_mut().expect("metadata"));
+        let kind = object.kind_of().expect("a kind");
+        let meta = object.meta_mut().expect("metadata");
         if meta.name.is_empty() {
             self.counts.0 += 1;
             meta.name = format!("{}{}", meta.generate_name, self.counts.0);

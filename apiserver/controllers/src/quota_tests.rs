@@ -54,7 +54,8 @@ fn a_resize_of_the_whole_pod_is_charged_and_frees_nothing_until_it_is_done() {
         object(Kind::Pod, &format!("{{containers: [{{name: c}}], {}}}, status: {{{status}}}", amounts(size)))
     };
     let quota = object(Kind::ResourceQuota, "{hard: {limits.memory: 3Gi, memory: 3Gi}}");
-    let (old, cluster) = (DecodedObject::from(pod("1Gi", "")), Cluster::default());
+    let old = DecodedObject::from(pod("1Gi", ""));
+    let cluster = Cluster::default();
     let grown = |size| charge(&quota, (Some(&old), &pod(size, "").into()), cluster.context().view);
     assert_eq!(grown("3Gi").expect("it fits").expect("a charge")["used"]["memory"], "2Gi");
     assert!(grown("5Gi").is_err_and(|why| why.contains("requested: limits.memory=4Gi,memory=4Gi,")));

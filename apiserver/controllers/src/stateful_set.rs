@@ -87,7 +87,8 @@ impl<'a> Set<'a> {
         revisions: &'a Revisions,
         context: &'a PlanContext<'a>,
     ) -> Set<'a> {
-        let (spec, current) = (owner.spec(), owner.status().current_revision.as_str());
+        let spec = owner.spec();
+        let current = owner.status().current_revision.as_str();
         let start = spec.ordinals().start;
         Set {
             owner,
@@ -116,7 +117,8 @@ impl<'a> Set<'a> {
     fn write_status(&self, owned: &[SharedObject], plan: &mut ControllerPlan) {
         let all = || self.pods.values().map(|(_, pod)| *pod);
         let with = |revision: &str| count(all().filter(|pod| !pod.is_terminating() && revision_of(pod) == revision));
-        let (newest, replicas) = (self.revisions.newest(), self.wanted.end - self.wanted.start);
+        let newest = self.revisions.newest();
+        let replicas = self.wanted.end - self.wanted.start;
         let ready = count(all().filter(|pod| is_ready(pod)));
         let min_ready_s = self.owner.spec().min_ready_seconds;
         let is_done = self.is_rolling() && [count(all()), ready, with(newest)].iter().all(|count| *count == replicas);
@@ -260,7 +262,9 @@ impl<'a> Set<'a> {
 
     /// Creates the missing pods. Returns whether the next steps may follow.
     fn grow(&self, plan: &mut ControllerPlan) -> bool {
-        let (mut new, mut missing, mut may_follow) = (Vec::new(), 0, true);
+        let mut new = Vec::new();
+        let mut missing = 0;
+        let mut may_follow = true;
         for number in self.wanted.clone() {
             let pod = self.pods.get(&number);
             if pod.is_none() {

@@ -67,7 +67,8 @@ impl Triggers {
         let Some((object, kind)) = after.or(before).and_then(|object| Some((object, object.kind_of()?))) else {
             return Vec::new();
         };
-        let (namespace, mut tasks) = (&object.meta().namespace, Vec::new());
+        let namespace = &object.meta().namespace;
+        let mut tasks = Vec::new();
         let has_new_spec = before.zip(after).is_none_or(|(old, new)| minipod_api_types::has_new_spec(old, new));
         // A change of a quota's status triggers no plan. The API server raises `status.used` before it creates an
         // object, and a recount would undo that. An autoscaler's status triggers no plan either, because an autoscaler

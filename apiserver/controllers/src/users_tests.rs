@@ -64,7 +64,8 @@ fn the_stand_ins_of_a_stateful_set_equal_its_pods() {
                   template: {spec: {containers: [{name: c, image: new}]}}}";
     cluster.pass(1).set_phase("", "Ready").patch("StatefulSet a", update);
     let describe = |pod: &Pod| {
-        let (labels, image) = (&pod.meta().labels, &pod.spec().containers[0].image);
+        let labels = &pod.meta().labels;
+        let image = &pod.spec().containers[0].image;
         format!("{} {} {} {image} {:?}", pod.name(), labels[POD_NAME], labels[POD_INDEX], claims::of_pod(pod))
     };
     let view = cluster.context().view;

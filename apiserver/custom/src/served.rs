@@ -87,8 +87,10 @@ impl Definition {
     /// Reads a CustomResourceDefinition; `None` if none of its versions has `storage: true`.
     #[must_use]
     pub fn read(json: &Json) -> Option<Definition> {
-        let (spec, conversion) = (&json["spec"], &json["spec"]["conversion"]);
-        let (group, versions) = (text(&spec["group"]), elements(&spec["versions"]));
+        let spec = &json["spec"];
+        let conversion = &json["spec"]["conversion"];
+        let group = text(&spec["group"]);
+        let versions = elements(&spec["versions"]);
         let is_established = definition::is_established(json);
         let accepted =
             Some(&json["status"]["acceptedNames"]).filter(|_| is_established && definition::waits_for_names(json));
@@ -137,7 +139,8 @@ impl Definition {
 impl Version {
     fn read(group: &str, kind: &str, version: &Json) -> Version {
         let api_version = format!("{group}/{}", text(&version["name"]));
-        let (mut schema, mut has_rules) = (version["schema"]["openAPIV3Schema"].clone(), false);
+        let mut schema = version["schema"]["openAPIV3Schema"].clone();
+        let mut has_rules = false;
         definition::each_schema(&mut Trail::default(), &mut schema, &mut |_, schema| {
             schema.as_object_mut().map(|schema| schema.swap_remove("description"));
             has_rules |= !schema[RULES].is_null();

@@ -265,7 +265,8 @@ fn no_expression_crashes() {
         ? : . , + - * / % ! == < && in size( has( int( .all(x, .map(x, .orValue( .substring( .split( .charAt( duration( '1h') x"
         .split(' ')
         .collect();
-    let (mut random, value) = (fastrand::Rng::with_seed(21), json!({"a": "b"}));
+    let mut random = fastrand::Rng::with_seed(21);
+    let value = json!({"a": "b"});
     let run = || {
         let sources = (0..3_000)
             .map(|_| (0..random.usize(1..7)).map(|_| words[random.usize(..words.len())]).collect::<Vec<_>>().join(" "));

@@ -73,7 +73,8 @@ pub fn check_update(old: &Object, new: &Object, ranges: &[SharedObject]) -> Resu
 }
 
 fn check_bounds(old: Option<&Object>, new: &Object, items: &[(&str, &LimitRangeItem)]) -> Result<(), String> {
-    let (mut sentences, mut advice) = (Vec::new(), Vec::new());
+    let mut sentences = Vec::new();
+    let mut advice = Vec::new();
     for (range, item) in items {
         let before: BTreeMap<_, _> = old.into_iter().flat_map(|old| subjects(old, &item.r#type)).collect();
         for (subject, given) in subjects(new, &item.r#type) {
@@ -128,7 +129,8 @@ fn check(item: &LimitRangeItem, before: Option<&ResourceRequirements>, given: &R
         Some(amount) => format!(", but {part} is {amount}"),
         None => format!(".  No {part} is specified"),
     };
-    let (kind, mut violations) = (&item.r#type, Vec::new());
+    let kind = &item.r#type;
+    let mut violations = Vec::new();
     for (resource, least, request, _) in item.min.iter().filter_map(changed) {
         if request.is_none_or(|request| request < least) {
             violations.push(Violation {
@@ -147,7 +149,8 @@ fn check(item: &LimitRangeItem, before: Option<&ResourceRequirements>, given: &R
     }
     for (resource, ratio, request, limit) in item.max_limit_request_ratio.iter().filter_map(changed) {
         if let Some(why) = excess_of_ratio(ratio, request, limit) {
-            let (request, limit) = (shown(request), shown(limit));
+            let request = shown(request);
+            let limit = shown(limit);
             violations.push(Violation {
                 sentence: format!("{resource} max limit to request ratio per {kind} is {ratio}, but {why}"),
                 advice: format!("limits.{resource}: found {limit}: want at most {ratio} times the request {request}"),

@@ -89,7 +89,8 @@ impl StoredDocument {
 
     /// The metadata for a new object whose controller is `self`.
     pub fn child_metadata(&self) -> ObjectMeta {
-        let (namespace, owner_references) = (self.meta().namespace.clone(), vec![reference_to(&self.object)]);
+        let namespace = self.meta().namespace.clone();
+        let owner_references = vec![reference_to(&self.object)];
         ObjectMeta { namespace, owner_references, ..ObjectMeta::default() }
     }
 

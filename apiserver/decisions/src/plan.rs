@@ -19,7 +19,8 @@ pub struct ObjectRef {
 impl ObjectRef {
     /// A reference that matches the object even if it changes before the write.
     pub fn of(object: &Object) -> ObjectRef {
-        let (kind, uid) = (object.kind_of().unwrap_or(Kind::Custom), object.meta().uid.clone());
+        let kind = object.kind_of().unwrap_or(Kind::Custom);
+        let uid = object.meta().uid.clone();
         ObjectRef { kind, key: object.key(), uid, resource_version: String::new() }
     }
 

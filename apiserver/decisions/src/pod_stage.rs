@@ -79,7 +79,8 @@ pub fn crash<'a>(
 
 /// The end of a container in words.
 pub fn describe_end(spec: &Container, end: &ContainerStateTerminated) -> String {
-    let (name, code) = (&spec.name, end.exit_code);
+    let name = &spec.name;
+    let code = end.exit_code;
     // `minictl compose` makes startup probes that never give up.
     let has_deadly_probe =
         spec.liveness_probe.iter().chain(&spec.startup_probe).any(|probe| probe.failure_threshold < i32::MAX);

@@ -72,7 +72,8 @@ fn kind_of(name: &str) -> Option<Kind> {
 
 fn usage(decoded: &DecodedObject, quota: &ResourceQuotaSpec) -> Usage {
     let object = decoded.object();
-    let (mut usage, one) = (Usage::new(), Quantity::from_units(1));
+    let mut usage = Usage::new();
+    let one = Quantity::from_units(1);
     let Some(kind) = object.kind_of().filter(|_| is_in_scope(object, quota)) else { return usage };
     if let Some((group, plural)) = object.as_document().and_then(|it| it.collection.strip_suffix('/')?.split_once('/'))
     {
@@ -232,7 +233,8 @@ pub fn charge(
     if let Some(missing) = new_pod.and_then(|pod| unstated(pod, counted_pod, name, spec)) {
         return Err(missing);
     }
-    let (before, mut more) = (old.map(|old| usage(old, spec)).unwrap_or_default(), usage(new, spec));
+    let before = old.map(|old| usage(old, spec)).unwrap_or_default();
+    let mut more = usage(new, spec);
     more.retain(|name, amount| {
         *amount = amount.checked_sub(before.get(name).copied().unwrap_or(Quantity::ZERO)).unwrap_or(*amount);
         amount.sign() > 0 && spec.hard.contains_key(name)
@@ -245,7 +247,8 @@ pub fn charge(
     }
     let mut excesses = Vec::new();
     for (resource, requested) in more {
-        let (used, hard) = (quantity(&status["used"][&resource]), quantity(&stored_hard[&resource]));
+        let used = quantity(&status["used"][&resource]);
+        let hard = quantity(&stored_hard[&resource]);
         match requested.checked_add(used).ok().filter(|sum| *sum <= hard) {
             Some(sum) => status["used"][&resource] = sum.to_string().into(),
             None => excesses.push(Excess { resource, requested, used, hard }),
@@ -318,7 +321,8 @@ fn unstated(pod: &Pod, counted: Option<&Pod>, name: &str, quota: &ResourceQuotaS
         ("requests.cpu", "requests", CPU),
         ("requests.memory", "requests", MEMORY),
     ];
-    let (mut missing, mut advice) = (Vec::new(), None);
+    let mut missing = Vec::new();
+    let mut advice = None;
     for (limited, part, resource) in amounts.into_iter().filter(|(limited, ..)| quota.hard.contains_key(*limited)) {
         let states = |given: Option<&ResourceRequirements>| {
             given.is_some_and(|it| if part == "limits" { &it.limits } else { &it.requests }.contains_key(resource))

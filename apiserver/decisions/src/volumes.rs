@@ -43,7 +43,8 @@ pub fn inventory_for<'a>(
     index: &StorageIndex,
     view: &dyn ClusterView,
 ) -> Inventory {
-    let (mut names, mut classes) = (BTreeSet::new(), BTreeSet::new());
+    let mut names = BTreeSet::new();
+    let mut classes = BTreeSet::new();
     for claim in claims {
         if !claim.volume_name().is_empty() {
             names.insert(claim.volume_name().to_owned());

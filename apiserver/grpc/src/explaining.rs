@@ -84,7 +84,8 @@ impl Schedulers {
 
     fn join(&self, name: String) -> Result<(u64, mpsc::Receiver<Result<SchedulerQuestion, Status>>), ApiError> {
         let (questions, receiver) = mpsc::channel(MAX_QUEUED_QUESTIONS);
-        let (stream, mut streams) = (self.id(), lock(&self.streams));
+        let stream = self.id();
+        let mut streams = lock(&self.streams);
         if streams.len() >= STREAMS {
             return Err(ApiError::TooLarge(format!("{STREAMS} schedulers have streams here already")));
         }

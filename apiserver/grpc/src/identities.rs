@@ -319,7 +319,8 @@ impl IdentitiesApi {
                  twice, with tokens --for=apiserver and --for=node"
             )));
         }
-        let (pki, servers) = (self.pki()?, self.servers()?);
+        let pki = self.pki()?;
+        let servers = self.servers()?;
         let authority =
             fingerprint(pki.authority.certificate()).map_err(|error| Status::internal(error.to_string()))?;
         let bootstrap = BootstrapToken::generate().ok_or_else(|| Status::internal("the system has no randomness"))?;

@@ -75,7 +75,8 @@ impl ImagesApi {
             own.names.iter().filter_map(|name| ids.get(&images::key(name))).any(|ids| !ids.contains(&own.digest))
         };
         let lists = self.ask_all(nodes, &RequestKind::ImageList(ImageListRequest::default()), LIST_TIMEOUT).await;
-        let (mut fitting, mut why) = (Vec::new(), String::new());
+        let mut fitting = Vec::new();
+        let mut why = String::new();
         for image_list_summary::PerNode { node, images, error } in lists.nodes {
             if !error.is_empty() {
                 why = format!("node {node}: {error}");
@@ -148,11 +149,14 @@ impl ImagesApi {
             return Err(ApiError::Invalid("message: a load begins with start".into()).into());
         };
         let nodes = self.ready_nodes(&start.nodes)?;
-        let (mut senders, mut loads) = (Vec::new(), Vec::new());
+        let mut senders = Vec::new();
+        let mut loads = Vec::new();
         for node in &nodes {
             let (sender, pieces) = mpsc::channel(READY);
             senders.push(sender);
-            let (tunnels, node, start) = (Arc::clone(&self.tunnels), node.clone(), start.clone());
+            let tunnels = Arc::clone(&self.tunnels);
+            let node = node.clone();
+            let start = start.clone();
             loads.push(tokio::spawn(async move { load_one(&tunnels, &node, start, pieces).await }));
         }
         let mut complete = false;
@@ -273,7 +277,8 @@ impl ImagesApi {
         let (out, receiver) = mpsc::channel(READY);
         for node in self.ready_nodes(&request.nodes)? {
             let node_request = RequestKind::ImagePull(ImagePullRequest { nodes: Vec::new(), ..request.clone() });
-            let (tunnels, out) = (Arc::clone(&self.tunnels), out.clone());
+            let tunnels = Arc::clone(&self.tunnels);
+            let out = out.clone();
             tokio::spawn(async move {
                 let news = match pull_one(&tunnels, &node, node_request, &out).await {
                     Ok(image) => News::Pulled(image),

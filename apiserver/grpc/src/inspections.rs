@@ -110,9 +110,11 @@ impl InspectionsApi {
 /// Sends all nodes, pods and ledgers in pieces. `empty` is the template for each piece, and has the revision to read
 /// at. Ends early if the client has disconnected.
 async fn send_store(storage: &Storage, empty: &StorePiece, sender: &PieceSender) -> Result<(), ApiError> {
-    let (mut piece, mut bytes) = (empty.clone(), 0);
+    let mut piece = empty.clone();
+    let mut bytes = 0;
     for prefix in [keys::kind_prefix(Kind::Node), keys::kind_prefix(Kind::Pod), keys::ledger_prefix()] {
-        let (mut from, end) = (prefix.as_bytes().to_vec(), storage::prefix_end(&prefix));
+        let mut from = prefix.as_bytes().to_vec();
+        let end = storage::prefix_end(&prefix);
         loop {
             let page = storage.page(from, end.clone(), PAGE_KEYS, empty.revision).await?;
             let next = page.items.last().filter(|_| page.more).map(|last| storage::after(&last.key));

@@ -137,7 +137,8 @@ fn created(stored: Result<Stored, ApiError>) -> CreateResult {
         }
         Err(error) => {
             let status = Status::from(error);
-            let (code, message) = (status.code().into(), status.message().to_owned());
+            let code = status.code().into();
+            let message = status.message().to_owned();
             CreateResult { code, message, ..CreateResult::default() }
         }
     }

@@ -43,7 +43,8 @@ impl PodAccessApi {
     }
 
     async fn exec(&self, request: Request<Streaming<ExecFrame>>) -> Result<Response<ExecStream>, Status> {
-        let (user, mut inbound) = (Caller::of(&request).user, request.into_inner());
+        let user = Caller::of(&request).user;
+        let mut inbound = request.into_inner();
         let Some(exec_frame::Frame::Start(start)) = first_message(&mut inbound).await.frame else {
             return Err(ApiError::Invalid("frame: an exec begins with start".into()).into());
         };
@@ -52,7 +53,8 @@ impl PodAccessApi {
     }
 
     async fn attach(&self, request: Request<Streaming<ExecFrame>>) -> Result<Response<AttachStream>, Status> {
-        let (user, mut inbound) = (Caller::of(&request).user, request.into_inner());
+        let user = Caller::of(&request).user;
+        let mut inbound = request.into_inner();
         let Some(exec_frame::Frame::Attach(start)) = first_message(&mut inbound).await.frame else {
             return Err(ApiError::Invalid("frame: an attach begins with attach".into()).into());
         };
@@ -61,7 +63,8 @@ impl PodAccessApi {
     }
 
     async fn copy(&self, request: Request<Streaming<CopyFrame>>) -> Result<Response<CopyStream>, Status> {
-        let (user, mut inbound) = (Caller::of(&request).user, request.into_inner());
+        let user = Caller::of(&request).user;
+        let mut inbound = request.into_inner();
         let Some(copy_frame::Frame::Start(start)) = first_message(&mut inbound).await.frame else {
             return Err(ApiError::Invalid("frame: a copy begins with start".into()).into());
         };
@@ -72,7 +75,8 @@ impl PodAccessApi {
         &self,
         request: Request<Streaming<PortFrame>>,
     ) -> Result<Response<PortForwardStream>, Status> {
-        let (user, mut inbound) = (Caller::of(&request).user, request.into_inner());
+        let user = Caller::of(&request).user;
+        let mut inbound = request.into_inner();
         let Some(port_frame::Frame::Start(start)) = first_message(&mut inbound).await.frame else {
             return Err(ApiError::Invalid("frame: a connection begins with start".into()).into());
         };

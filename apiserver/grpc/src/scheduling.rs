@@ -141,7 +141,9 @@ impl SchedulingApi {
         let message = &message;
         let taker = first_uid.as_ref().unwrap_or(&preemptor);
         let end = |victim: Victim| async move {
-            let (namespace, pod, uid) = (&victim.namespace, &victim.pod, &victim.uid);
+            let namespace = &victim.namespace;
+            let pod = &victim.pod;
+            let uid = &victim.uid;
             let entry = self.chain.registry.cache.get(Kind::Pod, &format!("{namespace}/{pod}"));
             let node = entry.as_ref().map_or("", |entry| entry.node());
             let event = format!("Preempted by pod {taker:.320} on node {node} - {message}");
@@ -166,7 +168,8 @@ impl SchedulingApi {
             let count = items.len();
             return Err(ApiError::TooLarge(format!("items: {count}, but one call may have {ITEMS_LIMIT}")).into());
         }
-        let (api, scheduler) = (self, &scheduler);
+        let api = self;
+        let scheduler = &scheduler;
         let report = |item: Item| async move { api.report(&item, scheduler).await.err() };
         let reports = stream::iter(items).map(report).buffer_unordered(REPORTS_AT_ONCE);
         // A report that fails does not stop the other reports.

@@ -91,7 +91,8 @@ impl TimelinesApi {
         let key = keys::object_key(Kind::Pod, &request.namespace, &request.pod)?;
         let cache = &*self.registry.cache;
         let entry = cache.get(Kind::Pod, &key).ok_or(ApiError::NotFound { kind: Kind::Pod, key })?;
-        let (node, meta) = (entry.node(), entry.object.meta());
+        let node = entry.node();
+        let meta = entry.object.meta();
         if node.is_empty() {
             return Ok(Response::new(PodUse::default()));
         }

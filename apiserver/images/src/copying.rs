@@ -54,14 +54,16 @@ impl ImageKeepers {
         for version in self.images().iter().flat_map(|image| &image.status.versions) {
             version.keepers().for_each(|node| kept.entry(node.clone()).or_default().extend(version.blobs()));
         }
-        let (states, nothing) = (self.states(), HashSet::new());
+        let states = self.states();
+        let nothing = HashSet::new();
         let is_cordoned = |node: &str| states.get(node) != Some(&KeeperState::Fit);
         let kept_by = |node: &str| kept.get(node).unwrap_or(&nothing);
         let shared = |node: &str| Reverse(total_bytes(blobs.iter().filter(|blob| kept_by(node).contains(blob))));
         nodes.sort_by_cached_key(|node| {
             (self.disk_failed_at(node), shared(node), is_cordoned(node), total_bytes(kept_by(node)))
         });
-        let (mut stocks, mut refusal) = (Vec::new(), Status::unavailable("no ready node can keep an image"));
+        let mut stocks = Vec::new();
+        let mut refusal = Status::unavailable("no ready node can keep an image");
         for asked in nodes.chunks(ASKED_NODES) {
             for (node, answer) in asked.iter().zip(join_all(asked.iter().map(|node| self.stock(node, blobs))).await) {
                 match answer {
@@ -74,7 +76,8 @@ impl ImageKeepers {
             }
         }
         stocks.sort_by_cached_key(|stock| {
-            let (node, bytes) = (&stock.node, total_bytes(&stock.missing));
+            let node = &stock.node;
+            let bytes = total_bytes(&stock.missing);
             let failed_at = self.disk_failed_at(node);
             (
                 !stock.has_room(),
@@ -161,7 +164,8 @@ impl ImageKeepers {
             Ok(stocks) => stocks,
             Err(error) => return (Vec::new(), Some(error)),
         };
-        let (mut keepers, mut failure) = (Vec::new(), None);
+        let mut keepers = Vec::new();
+        let mut failure = None;
         for stock in stocks {
             // A further copy is not worth the eviction of a node's pods.
             if !stock.has_room() {
@@ -198,7 +202,8 @@ impl ImageKeepers {
             let (stock, _) = self.fill_best(self.ready_nodes(), &version.blobs(), Some(open)).await?;
             self.record_copy(&image.metadata.name, version, &stock.node).await?;
             // The restore goes on at once, and the controller writes the conditions only after the second copy.
-            let (states, now) = (self.states(), self.registry.now());
+            let states = self.states();
+            let now = self.registry.now();
             self.edit(&image.metadata.name, &mut |image| settle(&mut image.status, &states, now)).await?;
             Ok(!stock.missing.is_empty() || !version.nodes.contains(&stock.node))
         })

@@ -124,7 +124,9 @@ impl ImageLoad {
         if !self.keepers.registry.cache.has(Kind::ClusterImage, &new.metadata.name) {
             self.chain.create_if_missing(new.to_object()).await?;
         }
-        let (states, now, mut before) = (self.keepers.states(), self.keepers.registry.now(), Vec::new());
+        let states = self.keepers.states();
+        let now = self.keepers.registry.now();
+        let mut before = Vec::new();
         let mut add = |image: &mut ClusterImage| {
             before = image.named_by(name).iter().map(|version| version.id.clone()).collect();
             if image.metadata.deletion_timestamp.is_none() {
@@ -152,7 +154,8 @@ impl ImageLoad {
     }
 
     async fn hand_out(&self, mut loaded: LoadedVersions, summary: &mut ClusterImageLoadSummary) {
-        let (mut nodes, mut architectures) = (Vec::new(), BTreeSet::from([String::new()]));
+        let mut nodes = Vec::new();
+        let mut architectures = BTreeSet::from([String::new()]);
         for entry in self.keepers.registry.cache.all(Kind::Node) {
             let Some(node) = entry.object.as_node().filter(|node| node.is_ready()) else { continue };
             let architecture = architecture_of(node);

@@ -98,7 +98,9 @@ impl ImageKeepers {
     }
 
     pub(crate) fn read_from(&self, nodes: Vec<String>, blob: &ImageBlob) -> BlobStream {
-        let (keepers, blob, nodes) = (self.clone(), blob.clone(), nodes.into());
+        let keepers = self.clone();
+        let blob = blob.clone();
+        let nodes = nodes.into();
         let reader =
             BlobReader { keepers, blob, nodes, tunnel: None, position: 0, given_bytes: 0, failures: Vec::new() };
         stream::try_unfold(reader, |mut reader| async move { Ok(reader.next().await?.map(|piece| (piece, reader))) })

@@ -76,7 +76,8 @@ impl ImageUpkeep {
     }
 
     async fn write_conditions(&self, name: &str, states: &KeeperStates) -> Result<ClusterImage, ApiError> {
-        let (now, mut was_lost) = (self.keepers.registry.now(), false);
+        let now = self.keepers.registry.now();
+        let mut was_lost = false;
         let mut update = |image: &mut ClusterImage| {
             was_lost = image.lacks(AVAILABLE).is_some();
             if !image.status.versions.is_empty() {

@@ -228,7 +228,8 @@ impl ServiceEndpoints<'_> {
         let key = &backend.service;
         let note = match refused {
             Some((address, refusal)) => {
-                let (address, cause) = (quoted(address), refusal.cause());
+                let address = quoted(address);
+                let cause = refusal.cause();
                 let message = format!("the gateway does not call {address} of the Service {key}, because {cause}");
                 let note = Note::warning(Stage::Endpoints, "EndpointRefused", message);
                 Some(Note { is_fatal: endpoints.is_empty(), ..note })

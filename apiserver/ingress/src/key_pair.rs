@@ -98,7 +98,8 @@ impl KeyPair {
             return Err(format!("tls.crt and tls.key may have {} KiB together", PAIR_BYTES >> 10));
         }
         let as_text = |pem| std::str::from_utf8(pem).unwrap_or_default().trim_start_matches('\u{feff}');
-        let (chain, key) = (as_text(chain), as_text(key));
+        let chain = as_text(chain);
+        let key = as_text(key);
         let certificates = CertificateDer::pem_slice_iter(chain.as_bytes()).collect::<Result<Vec<_>, _>>();
         let certificates = certificates.unwrap_or_default();
         let leaf = certificates.first().and_then(|first| LeafCertificate::read(first));

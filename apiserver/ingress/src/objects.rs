@@ -82,7 +82,8 @@ impl<F: FnMut(Kind, &str) -> Option<SharedObject>> ReferencedObjects for ObjectR
     }
 
     fn cluster_certificate(&mut self, host: &str) -> Option<Arc<ClusterCertificate>> {
-        let (key, authorities) = (cluster_secret(host), self.authorities?);
+        let key = cluster_secret(host);
+        let authorities = self.authorities?;
         self.secret(&key, |secret| ClusterCertificate {
             pair: read_pair(&key, secret, authorities()).ok(),
             challenge: secret.data.get(CHALLENGE_KEY).and_then(|json| challenge_row(host, json)),

@@ -168,7 +168,9 @@ fn plain_start(pattern: &str) -> &str {
 
 /// Whether a `|` may lie outside of all groups. In doubt the answer is yes.
 fn has_outer_alternatives(pattern: &str) -> bool {
-    let (mut depth, mut is_escaped, mut is_in_class) = (0_usize, false, false);
+    let mut depth = 0_usize;
+    let mut is_escaped = false;
+    let mut is_in_class = false;
     for sign in pattern.chars() {
         match sign {
             _ if is_escaped => is_escaped = false,

@@ -93,7 +93,8 @@ fn a_host_without_a_usable_secret_gets_the_certificate_of_the_cluster() {
 #[test]
 fn a_pair_that_a_gateway_cannot_use_is_refused_with_its_cause() {
     let data = secret("shop.example");
-    let (chain, key) = (data["tls.crt"].as_str(), data["tls.key"].as_str());
+    let chain = data["tls.crt"].as_str();
+    let key = data["tls.key"].as_str();
     let read = |chain: &str, key: &str| KeyPair::read("a/tls", chain.as_bytes(), key.as_bytes()).err();
     assert_eq!(read(&format!("\u{feff}{}", chain.replace('\n', "\r\n")), key), None);
     for (chain, key, cause) in [

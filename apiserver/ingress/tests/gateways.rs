@@ -133,7 +133,9 @@ fn the_precedence_is_host_path_method_headers_query_and_age() {
     world.route("a/HTTPRoute/named", "hostnames: ['*.example']", &[&to("two", "{path: {value: /host}}")]);
     world.route("a/GRPCRoute/calls", "", &[&to("two", "{method: {method: Get}}")]);
     let table = world.table();
-    let (first, second, of_b) = ("a/one:80", "a/two:80", "b/one:80");
+    let first = "a/one:80";
+    let second = "a/two:80";
+    let of_b = "b/one:80";
     for (line, headers, want) in [
         ("GET any/", &[][..], first),
         ("GET any/tie/x", &[], of_b),
@@ -350,7 +352,8 @@ fn the_service_of_a_gateway_is_repaired_and_no_other_is_taken() {
     };
     let first = gateway.plan(&cluster, None, None);
     assert_eq!(first.addresses.map_err(|problem| problem.reason), Err("Pending"));
-    let (mut service, slice) = (first.service.expect("a Service"), first.slice.expect("a slice"));
+    let mut service = first.service.expect("a Service");
+    let slice = first.slice.expect("a slice");
     let mut json = service.to_json();
     json["spec"]["clusterIP"] = "10.43.0.9".into();
     service.set_content(json.clone());

@@ -87,7 +87,8 @@ impl Nginx {
 }
 
 fn random_host(random: &mut fastrand::Rng) -> (World, Vec<Rule>) {
-    let (mut world, mut all) = (World::default(), Vec::new());
+    let mut world = World::default();
+    let mut all = Vec::new();
     let may_be_stored = random.bool();
     for number in 0..random.usize(2..5) {
         let uses_regex = random.usize(..6) == 0;
@@ -111,7 +112,10 @@ fn random_host(random: &mut fastrand::Rng) -> (World, Vec<Rule>) {
 #[test]
 fn the_gateway_is_never_more_open_than_ingress_nginx() {
     let mut compiled = HashMap::new();
-    let (mut guarded, mut refused, mut open, mut closed) = (0, 0, 0, 0);
+    let mut guarded = 0;
+    let mut refused = 0;
+    let mut open = 0;
+    let mut closed = 0;
     for seed in 0..700 {
         let (mut world, rules) = random_host(&mut fastrand::Rng::with_seed(seed));
         let Some(nginx) = Nginx::new(&rules) else { continue };

@@ -56,8 +56,10 @@ fn a_default_backend_gets_the_requests_that_fit_no_rule() {
 
 #[test]
 fn the_class_decides_whether_the_gateway_serves_an_ingress() {
-    let (ours, theirs) = (minipod_routing::CONTROLLER, "example.org/other");
-    let (plain, default) = (map(&[]), map(&[(IS_DEFAULT, "true")]));
+    let ours = minipod_routing::CONTROLLER;
+    let theirs = "example.org/other";
+    let plain = map(&[]);
+    let default = map(&[(IS_DEFAULT, "true")]);
     let mut classes = Classes::default();
     classes.add("nginx", &plain, ours);
     classes.add("other", &plain, theirs);

@@ -75,7 +75,8 @@ fn no_text_around_a_guard_hides_it() {
     let mut served = 0;
     for _ in 0..1_000 {
         let mut text = || (0..random.usize(..4)).map(|_| pieces[random.usize(..pieces.len())]).collect::<String>();
-        let (before, after) = (text(), text());
+        let before = text();
+        let after = text();
         let with = |middle| shop_with(&[("configuration-snippet", &format!("{before}\n{middle}\n{after}"))]);
         with("deny all;").expect(&[("shop.example/", "503")]);
         served += usize::from(with("").answer("shop.example/") == "a/web");
@@ -86,7 +87,8 @@ fn no_text_around_a_guard_hides_it() {
 #[test]
 fn each_source_of_headers_has_a_limit() {
     for count in [100, 101] {
-        let (lines, snippet) = ("A: b\n".repeat(count), "add_header A b;".repeat(count));
+        let lines = "A: b\n".repeat(count);
+        let snippet = "add_header A b;".repeat(count);
         let mut world = World::default();
         world.stored.config_maps.insert("a/all".into(), (0..count).map(|it| (format!("h{it}"), "b".into())).collect());
         for annotation in

@@ -155,8 +155,10 @@ impl Follower {
         ];
         let mut annotations = pick(rng, &usual).to_vec();
         annotations.push((ENFORCED, "true"));
-        let (content, is_large) = (random_spec(rng), rng.u8(0..8) == 0);
-        let (exists, shared_host) = (rng.u8(0..3) > 0, pick(rng, &HOSTS[..8]));
+        let content = random_spec(rng);
+        let is_large = rng.u8(0..8) == 0;
+        let exists = rng.u8(0..3) > 0;
+        let shared_host = pick(rng, &HOSTS[..8]);
         let read = || match is_large {
             true => large_ingress(&key, shared_host, created_s),
             false => read_ingress(&key, &annotations, &content, created_s),
@@ -202,12 +204,14 @@ impl Follower {
                 (Kind::Secret, key)
             }
             2 => {
-                let (key, file) = (format!("{namespace}/users"), format!("u{}:{{SHA}}{}", rng.u8(..), "a".repeat(28)));
+                let key = format!("{namespace}/users");
+                let file = format!("u{}:{{SHA}}{}", rng.u8(..), "a".repeat(28));
                 put(rng, &mut stored.secrets, &key, map(&[("auth", &file)]));
                 (Kind::Secret, key)
             }
             3 => {
-                let (key, value) = (format!("{namespace}/headers"), rng.u8(..).to_string());
+                let key = format!("{namespace}/headers");
+                let value = rng.u8(..).to_string();
                 put(rng, &mut stored.config_maps, &key, map(&[("X-Tea", &value)]));
                 (Kind::ConfigMap, key)
             }
@@ -253,7 +257,8 @@ impl Follower {
                 put(rng, &mut self.world.settings, key, value.to_owned());
             }
             1 => {
-                let (host, namespace) = (pick(rng, &HOSTS[..8]), pick(rng, &NAMESPACES));
+                let host = pick(rng, &HOSTS[..8]);
+                let namespace = pick(rng, &NAMESPACES);
                 put(rng, &mut self.world.records, host, namespace.to_owned());
                 (self.records, self.has_new_records) = (HostRecords::read(&self.world.records), true);
             }
@@ -293,7 +298,8 @@ fn large_ingress(key: &str, shared_host: &str, created_s: i64) -> Ingress {
 
 fn random_spec(rng: &mut Rng) -> Json {
     let rule = |rng: &mut Rng| {
-        let (host, path) = (pick(rng, &HOSTS), pick(rng, &["/", "/a", "/oauth2"]));
+        let host = pick(rng, &HOSTS);
+        let path = pick(rng, &["/", "/a", "/oauth2"]);
         format!("{host}{path} Prefix {}", pick(rng, &SERVICES))
     };
     let rules: Vec<String> = (0..pick(rng, &[0, 1, 1, 1, 1, 1, 2])).map(|_| rule(rng)).collect();
@@ -350,7 +356,8 @@ fn the_table_equals_one_decision_for_all_after_each_random_change() {
 fn one_change_among_many_decides_only_the_ingresses_of_its_host() {
     let mut follower = Follower::default();
     let set = |follower: &mut Follower, name: &str, host: &str, path: &str| {
-        let (key, mut content) = (format!("a/{name}"), spec(&[&format!("{host}.example{path} Prefix {name}")]));
+        let key = format!("a/{name}");
+        let mut content = spec(&[&format!("{host}.example{path} Prefix {name}")]);
         content["tls"] = json!([{"secretName": name}]);
         follower.set(&key, || Some(read_ingress(&key, &[], &content, 0)), false);
     };

@@ -92,7 +92,8 @@ mod tests {
         for (subresource, approves) in [(Subresource::Approval, true), (Subresource::Status, false)] {
             let mut new =
                 request(json!({"certificate": "YQ==", "conditions": [{"type": "Approved", "status": "True"}]}));
-            let (old, sent) = (request(json!({})), new.clone());
+            let old = request(json!({}));
+            let sent = new.clone();
             let write = PartWrite { subresource, old: &old, sent: &sent, now: Default::default() };
             CertificateRequestStrategy.prepare_subresource(write, &mut new).expect("prepared");
             let status = &new.content()["status"];

@@ -18,7 +18,8 @@ impl Strategy for ClusterImageStrategy {
             Err(error) => return vec![Problem::new("status", format!("{error}: want no negative number"))],
         };
         let mut problems = Vec::new();
-        let (own_name, wanted_name) = (&new.meta().name, object_name(&image.spec.image));
+        let own_name = &new.meta().name;
+        let wanted_name = object_name(&image.spec.image);
         if *own_name != wanted_name {
             let rule = format!("must be {wanted_name} for this image; minictl image load creates the object");
             problems.push(Problem::invalid("metadata.name", own_name, rule));

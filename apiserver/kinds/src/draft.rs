@@ -173,7 +173,9 @@ impl ObjectDraft {
         let Some(Document { api_version, kind, metadata, collection, .. }) = self.object.as_document() else {
             return Cow::Borrowed(&self.object);
         };
-        let (api_version, kind, collection) = (api_version.clone(), kind.clone(), collection.clone());
+        let api_version = api_version.clone();
+        let kind = kind.clone();
+        let collection = collection.clone();
         Cow::Owned(
             Document { api_version, kind, metadata: metadata.clone(), collection, content: String::new() }.into(),
         )

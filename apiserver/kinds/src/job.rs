@@ -70,7 +70,8 @@ impl Strategy for JobStrategy {
 
 /// The rule that a change of the template breaks; `None` if the change is allowed.
 fn template_rule(old: &Json, new: &Json) -> Option<String> {
-    let (old_fixed, new_fixed) = (fixed_part(old), fixed_part(new));
+    let old_fixed = fixed_part(old);
+    let new_fixed = fixed_part(new);
     if !is_same_at(Kind::Job, TEMPLATE, &old_fixed, &new_fixed) {
         let field = changed_field(&old_fixed, &new_fixed);
         return Some(format!(

@@ -98,7 +98,8 @@ impl Strategy for ClaimStrategy {
 /// No client moves a directory. In any other claim, a client may set or remove the selected node, but that must not
 /// turn the claim into a directory, nor give a pod a reservation on that node.
 fn keep_place(old: &Claim, new: &mut Claim) {
-    let (stored, sent) = (&old.meta().annotations, &mut new.meta_mut().annotations);
+    let stored = &old.meta().annotations;
+    let sent = &mut new.meta_mut().annotations;
     if stored.get(claims::SELECTED_NODE) == sent.get(claims::SELECTED_NODE) {
         records::copy(SELECTED_FOR, stored, sent);
     } else {

@@ -102,7 +102,8 @@ fn problems_in_a_pod(template: &Template) -> Vec<Problem> {
 
 /// Checks the fields that say which pods and namespaces the object reaches.
 fn check_scope(sidecar: &Sidecar, problems: &mut Vec<Problem>) {
-    let (spec, own) = (&sidecar.spec, &sidecar.metadata.namespace);
+    let spec = &sidecar.spec;
+    let own = &sidecar.metadata.namespace;
     if spec.selector.is_none() {
         problems.push(Problem::new("spec.selector", "missing: want the labels of the pods, or {} for all pods"));
     }

@@ -146,7 +146,8 @@ fn the_annotations_for_releases_are_checked_and_take_effect_with_a_write_of_a_cl
         workload.meta_mut().expect("metadata").annotations.insert(name.to_owned(), value.to_owned());
         workload
     };
-    let (user, stored) = (User::default(), workload(Kind::Deployment, RELEASE, GUARDED));
+    let user = User::default();
+    let stored = workload(Kind::Deployment, RELEASE, GUARDED);
     assert!(!is_guarded(updated(&stored, stored.clone(), None).expect("valid").meta()));
     assert!(is_guarded(updated(&stored, stored.clone(), Some(&user)).expect("valid").meta()));
     let forged = updated(&stored, workload(Kind::Deployment, RECORD, "{}"), Some(&user)).expect("valid");
@@ -252,7 +253,8 @@ fn a_reservation_comes_from_no_template_and_follows_to_no_other_node() {
     let on = |node| {
         with_entries(Kind::PersistentVolumeClaim, &[(SELECTED_FOR, "u"), (minipod_proto::claims::SELECTED_NODE, node)])
     };
-    let (mut created, mut moved) = (on("b"), on("b"));
+    let mut created = on("b");
+    let mut moved = on("b");
     prepare_create(&mut created, &WriteContext::default()).expect("prepared");
     prepare_update(&on("a"), &mut moved, Subresource::None, &WriteContext::default()).expect("prepared");
     assert_eq!([created, moved].map(|it| it.meta().annotations.contains_key(SELECTED_FOR)), [false; 2]);
@@ -260,7 +262,8 @@ fn a_reservation_comes_from_no_template_and_follows_to_no_other_node() {
 
 /// A client's write on one draft, as the write chain makes it.
 fn written_on_one_draft(old: Option<&Object>, new: &Object, context: &WriteContext) -> Object {
-    let (old, mut new) = (old.cloned().map(ObjectDraft::from), ObjectDraft::from(new.clone()));
+    let old = old.cloned().map(ObjectDraft::from);
+    let mut new = ObjectDraft::from(new.clone());
     crate::set_defaults(&mut new, context);
     match &old {
         Some(old) => crate::prepare_update(old, &mut new, Subresource::None, context).expect("prepared"),

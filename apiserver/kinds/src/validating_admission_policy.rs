@@ -66,7 +66,8 @@ mod tests {
     #[test]
     fn an_update_may_keep_the_problem_of_an_object_in_effect() {
         for is_in_effect in [true, false] {
-            let (mut old, mut new) = (binding("P", "Deny"), binding("P", "Warn"));
+            let mut old = binding("P", "Deny");
+            let mut new = binding("P", "Warn");
             if is_in_effect {
                 enforce(old.meta_mut());
             }

@@ -117,7 +117,8 @@ fn an_update_changes_no_immutable_field() {
     let pods = "selector: {matchLabels: {a: b}}, template: {metadata: {labels: {a: b}}, spec: {containers: [{name: a, image: a}]}}";
     let workload = format!("spec: {{{pods}}}");
     let job = |more: &str| format!("spec: {{{more} template: {{{POD}}}}}");
-    let (plain, suspended) = (job(""), job("suspend: true,"));
+    let plain = job("");
+    let suspended = job("suspend: true,");
     let indexed = job("completionMode: Indexed, completions: 4, parallelism: 4,");
     let directed = "nodeSelector: {a: b}, affinity: {nodeAffinity: {}}, restartPolicy";
     for (kind, stored, from, to, want) in [

@@ -122,7 +122,8 @@ impl KubernetesApi {
 
     /// Deletes a pod if its disruption budgets allow that.
     pub(super) async fn evict(&self, call: Call, request: Request) -> Result<Answer, Failure> {
-        let (user, eviction) = (user(&request)?, body::object(request, "Eviction").await?);
+        let user = user(&request)?;
+        let eviction = body::object(request, "Eviction").await?;
         let (DeleteOptions { grace_period_seconds, uid, resource_version, .. }, dry_run) =
             read(Kind::Pod, &eviction["deleteOptions"], &call.query)?;
         let Call { namespace, name: pod, .. } = call;

@@ -27,7 +27,8 @@ impl KubernetesApi {
         let path = request.uri().path().trim_end_matches('/');
         let accepted = request.headers().get(ACCEPT).and_then(|value| value.to_str().ok()).unwrap_or_default();
         let aggregated = AGGREGATED.into_iter().find(|(media_type, _)| accepted.contains(media_type));
-        let (mut served, offers) = (self.chain.extensions.custom_versions(), self.outbound.served_resources());
+        let mut served = self.chain.extensions.custom_versions();
+        let offers = self.outbound.served_resources();
         // An APIService hides the custom kinds of its group and version.
         served.retain(|one| !offers.contains_key(&one.version().api_version));
         let mut all: Vec<Resource> =
@@ -84,8 +85,10 @@ impl KubernetesApi {
     }
 
     fn described<'a>(&self, served: &'a CustomVersion) -> Option<Described<'a>> {
-        let (definition, api_version) = (&served.definition, &served.version().api_version);
-        let (schema, is_namespaced) = (Some(self.chain.extensions.stored_schema(served)?), definition.is_namespaced);
+        let definition = &served.definition;
+        let api_version = &served.version().api_version;
+        let schema = Some(self.chain.extensions.stored_schema(served)?);
+        let is_namespaced = definition.is_namespaced;
         Some(Described { api_version, kind: definition.kind(), plural: definition.plural(), is_namespaced, schema })
     }
 }
@@ -169,7 +172,8 @@ fn resource_list(all: &[Resource], path: &str) -> Option<Json> {
         }
         with_lists(entry, resource)
     };
-    let (version, resources) = (&found.first()?.api_version, found.iter().copied().map(describe).collect::<Json>());
+    let version = &found.first()?.api_version;
+    let resources = found.iter().copied().map(describe).collect::<Json>();
     Some(json!({"kind": "APIResourceList", "apiVersion": "v1", "groupVersion": version, "resources": resources}))
 }
 

@@ -147,7 +147,8 @@ impl<'a> Apply<'a> {
         writer: Writer,
     ) -> Result<Apply<'a>, ApiError> {
         let resource = &scope.resource;
-        let (api_version, kind) = (resource.api_version(), resource.kind_name());
+        let api_version = resource.api_version();
+        let kind = resource.kind_name();
         if fields["apiVersion"] != api_version || fields["kind"] != kind {
             return Err(bad_request(format!("body: want apiVersion {api_version} and kind {kind}")));
         }

@@ -17,7 +17,8 @@ impl KubernetesApi {
         if !call.query.text("fieldSelector").is_empty() {
             return Err(Failure::found("fieldSelector", call.query.text("fieldSelector"), "only a labelSelector"));
         }
-        let (namespace, name) = (call.namespace.clone(), call.name.clone());
+        let namespace = call.namespace.clone();
+        let name = call.name.clone();
         let label_selector = call.query.text("labelSelector").into();
         let request = UsageRequest { namespace, name, label_selector };
         let storage = &self.chain.registry.storage;

@@ -254,7 +254,8 @@ fn columns(scope: &RequestScope) -> Json {
     let column = |(position, title): (usize, String)| {
         // kubectl prints the kind before the cells of a column with the format `name`. It shows columns of priority 1
         // only with `-o wide`.
-        let (format, priority) = (if title == "NAME" { "name" } else { "" }, u8::from(position >= narrow));
+        let format = if title == "NAME" { "name" } else { "" };
+        let priority = u8::from(position >= narrow);
         let name = title[..1].to_owned() + &title[1..].to_ascii_lowercase();
         let r#type = if number_columns(kind).contains(&title.as_str()) { "integer" } else { "string" };
         json!({"name": name, "type": r#type, "format": format, "description": "", "priority": priority})

@@ -31,8 +31,10 @@ impl ProcessPages {
     }
 
     pub(super) fn statusz(&self, headers: &HeaderMap) -> Result<Answer, Failure> {
-        let (started, up_s) = (Time::from_unix(self.started.seconds, 0), self.since.elapsed().as_secs());
-        let (binary, level) = (format!("1.{MINOR}.0+minipod.{}", version::VERSION), format!("1.{MINOR}"));
+        let started = Time::from_unix(self.started.seconds, 0);
+        let up_s = self.since.elapsed().as_secs();
+        let binary = format!("1.{MINOR}.0+minipod.{}", version::VERSION);
+        let level = format!("1.{MINOR}");
         let text = format!(
             "\nStarted: {started}\nUp: {} hr {:02} min {:02} sec\nGo version: none\nBinary version: {binary}\n\
              Emulation version: {level}\nPaths: {}\n",
@@ -95,7 +97,8 @@ mod tests {
     #[tokio::test]
     async fn a_page_has_the_first_form_that_the_client_accepts() {
         let pages = ProcessPages::new([("node-grace".to_owned(), "15s".to_owned())].into());
-        let (beta, alpha) = ("g=config.k8s.io;v=v1beta1;as=KIND", "g=config.k8s.io;v=v1alpha1;as=KIND");
+        let beta = "g=config.k8s.io;v=v1beta1;as=KIND";
+        let alpha = "g=config.k8s.io;v=v1alpha1;as=KIND";
         let text = ["\nUp: 0 hr 00 min ", "\nnode-grace=15s\n"];
         for (accepted, want) in [
             (String::new(), text),

@@ -119,7 +119,8 @@ impl KubernetesApi {
             (None, _) => query.text("continue").into(),
         };
         // The revision 0 means that any state will do.
-        let (limit, allow_stale) = (query.number("limit")?.unwrap_or(0), revision == Some(0));
+        let limit = query.number("limit")?.unwrap_or(0);
+        let allow_stale = revision == Some(0);
         let request = ListRequest { limit, r#continue, allow_stale, ..ListRequest::default() };
         Ok(self.page(scope, scope.filter(call)?, &request).await?)
     }

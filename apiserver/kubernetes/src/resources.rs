@@ -35,7 +35,9 @@ pub struct Resource {
 
 impl Resource {
     fn new(api_version: impl Into<String>, plural: &str, kind: &str, verbs: &str) -> Resource {
-        let (plural, singular, verbs) = (plural.to_owned(), kind.to_ascii_lowercase(), verbs.to_owned());
+        let plural = plural.to_owned();
+        let singular = kind.to_ascii_lowercase();
+        let verbs = verbs.to_owned();
         Resource { api_version: api_version.into(), plural, singular, kind: kind.into(), verbs, ..Resource::default() }
     }
 
@@ -113,7 +115,8 @@ fn storage_version_hash(api_version: &str, kind: &str) -> String {
 
 /// The resource of one version of a custom kind, and its subresources.
 pub fn custom(served: &CustomVersion) -> Vec<Resource> {
-    let (definition, version) = (&served.definition, served.version());
+    let definition = &served.definition;
+    let version = served.version();
     let list = |name: &str| texts(&definition.names[name]);
     let resource = Resource {
         singular: text(&definition.names["singular"]).to_owned(),

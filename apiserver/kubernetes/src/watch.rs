@@ -79,7 +79,8 @@ impl KubernetesApi {
             }
             other => other?,
         };
-        let (cache, refused) = (Arc::clone(&self.chain.registry.cache), until_refused(&request));
+        let cache = Arc::clone(&self.chain.registry.cache);
+        let refused = until_refused(&request);
         let end = async move {
             tokio::select! {
                 () = tokio::time::sleep(timeout) => None,

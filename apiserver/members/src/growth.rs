@@ -198,7 +198,8 @@ impl Growth {
         status: Remote,
         listener: Option<TcpListener>,
     ) -> Self {
-        let (replica, server) = (store.replica().clone(), store.peer_server());
+        let replica = store.replica().clone();
+        let server = store.peer_server();
         let is_serving = OnceCell::new_with(listener.as_ref().map(drop));
         let growth = Growth { seat, replica, server, status, is_serving };
         if let Some(listener) = listener {

@@ -106,7 +106,8 @@ mod tests {
             // The node shares a router with the server.
             ("203.0.113.1:6443", "203.0.113.1", false),
         ] {
-            let (mut node, servers) = (node(), [server.to_owned()]);
+            let mut node = node();
+            let servers = [server.to_owned()];
             let network = NodeNetwork { registered_from: source.into(), ..NodeNetwork::default() };
             node.status_mut().network = Some(Box::new(network));
             let new = with_mark(&node, &servers);

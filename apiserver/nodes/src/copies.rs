@@ -23,13 +23,15 @@ pub struct AgentContact {
 /// Node in the store.
 pub fn refusal(known: &Node, request: &RegisterRequest, contact: AgentContact) -> Option<String> {
     let given = request.node.as_ref()?;
-    let (other_ids, other_agent) = (have_different_ids(known, given), is_other_agent(known, request, contact));
+    let other_ids = have_different_ids(known, given);
+    let other_agent = is_other_agent(known, request, contact);
     if !contact.lately || !(other_ids || other_agent) {
         return None;
     }
     let name = &known.meta().name;
     let address = |node: &Node| node.address("InternalIP").unwrap_or("an unknown address").to_owned();
-    let (theirs, ours) = (address(known), address(given));
+    let theirs = address(known);
+    let ours = address(given);
     if theirs == ours && !other_ids {
         return Some(format!(
             "node {name} has an agent at {theirs} already, which spoke a moment ago. If that agent has ended, this one is taken in some seconds; \
@@ -87,7 +89,8 @@ mod tests {
         let lately = AgentContact { lately: true, has_session: false };
         let connected = AgentContact { lately: true, has_session: true };
         let silent = AgentContact { lately: false, has_session: true };
-        let (here, there) = ("10.0.0.3", "10.0.0.5");
+        let here = "10.0.0.3";
+        let there = "10.0.0.5";
         for (holder, id, former, machine, address, contact, refused) in [
             ("a1", "a1", &[][..], "m", here, connected, None),
             ("a1", "a2", &["a1"], "m", here, lately, None),

@@ -54,7 +54,8 @@ impl AgentImages {
             return Vec::new();
         }
         let present: BTreeMap<String, i64> = current().map(|(key, revision)| (key.clone(), *revision)).collect();
-        let (is_complete, sent) = (self.sent.is_none(), self.sent.take().unwrap_or_default());
+        let is_complete = self.sent.is_none();
+        let sent = self.sent.take().unwrap_or_default();
         let removed_rows = sent.keys().filter(|key| !present.contains_key(*key)).cloned().collect();
         let mut messages = vec![ClusterImageChanges { is_complete, removed_rows, ..Default::default() }];
         for entry in entries.iter().filter(|entry| sent.get(&entry.key) != Some(&entry.revision)) {

@@ -141,7 +141,8 @@ impl PodStreams {
         let mut containers = pod.spec().containers.iter().chain(&pod.spec().init_containers);
         let user = containers.find(|container| container.volume_mounts.iter().any(|mount| mount.name == start.volume));
         let Some(container) = user.map(|container| container.name.clone()) else {
-            let (key, volume) = (pod.key(), start.volume.chars().take(64).collect::<String>());
+            let key = pod.key();
+            let volume = start.volume.chars().take(64).collect::<String>();
             return Err(ApiError::Invalid(format!("start.volume: no container of pod {key} mounts {volume:?}")));
         };
         // An older agent would ignore the field, and copy into the container.

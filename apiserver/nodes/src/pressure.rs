@@ -17,7 +17,8 @@ pub fn follow_pressure(node: &mut Node, now: Time) {
         let taints = &mut node.spec_mut().taints;
         let has = taints.iter().any(|taint| taint.key == key && taint.effect == "NoSchedule");
         if short && !has {
-            let (key, effect) = (key.to_owned(), "NoSchedule".to_owned());
+            let key = key.to_owned();
+            let effect = "NoSchedule".to_owned();
             taints.push(Taint { key, effect, time_added: Some(now), ..Taint::default() });
         } else if !short && has {
             taints.retain(|taint| taint.key != key || taint.effect != "NoSchedule");

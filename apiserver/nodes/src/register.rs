@@ -185,7 +185,8 @@ impl Registrar {
 
     async fn refresh(&self, name: &str, given: &Node, range: &str) -> Result<Object, ApiError> {
         let now = self.registry.now();
-        let (mut silent_seconds, mut was_shut_down) = (None, false);
+        let mut silent_seconds = None;
+        let mut was_shut_down = false;
         let written = self.registry.modify_without_admission(Kind::Node, name, |old| {
             let Some(old_node) = old.as_node() else { return Ok(Verdict::Keep) };
             silent_seconds = outage::end(old_node, now);

@@ -151,7 +151,9 @@ mod tests {
     fn a_report_keeps_all_fields_and_other_messages_are_decoded() {
         let running = PodStatus { phase: "Running".into(), ..PodStatus::default() };
         for status in [None, Some(PodStatus::default()), Some(running)] {
-            let (namespace, name, uid) = ("shop".into(), "web".into(), "uid".into());
+            let namespace = "shop".into();
+            let name = "web".into();
+            let uid = "uid".into();
             let sent = PodStatusReport { namespace, name, uid, status: status.clone(), sequence: 7, finished: true };
             let Inbound::Report(report) = decoded(agent_message::Message::PodStatus(sent.clone())) else {
                 panic!("{sent:?} is no report");

@@ -39,7 +39,8 @@ impl RouteTable {
     /// A table of routes that are sorted by their nodes' names.
     #[must_use]
     pub fn new(routes: Vec<Route>, stage: StoredStage, moving: BTreeMap<String, String>) -> RouteTable {
-        let (mut encoded, mut offsets) = (Vec::new(), vec![0]);
+        let mut encoded = Vec::new();
+        let mut offsets = vec![0];
         for route in &routes {
             prost::encoding::message::encode(1, route, &mut encoded);
             offsets.push(encoded.len());
@@ -170,7 +171,8 @@ mod tests {
 
     #[test]
     fn an_agent_gets_all_routes_only_if_it_needs_them() {
-        let (first, second) = ("a1 b2 c3", "b2 c4 d5");
+        let first = "a1 b2 c3";
+        let second = "b2 c4 d5";
         for (hello, want) in [
             (None, ["all a1 c3", "all c4 d5"]),
             (Some(String::new()), ["all a1 c3", "changes c4 d5 -a"]),

@@ -354,7 +354,8 @@ impl Session<'_> {
         let AgentTables { mut routes, mut rules, mut policies, gateway } = tables;
         // The first pods must find the other nodes. The table may lag behind the cache, and an earlier stage would let
         // the agent send plain packets.
-        let (cache, mut route_tables) = (&self.shared.registry.cache, self.shared.routes.clone());
+        let cache = &self.shared.registry.cache;
+        let mut route_tables = self.shared.routes.clone();
         let current =
             route_tables.wait_for(|table| table.as_ref().is_some_and(|table| table.stage == cache.encryption_stage()));
         let table = current.await.ok().and_then(|table| table.clone())?;
@@ -595,8 +596,10 @@ impl Session<'_> {
     }
 
     async fn store_node(&self, reported: Option<&NodeStatus>) -> Result<(), ApiError> {
-        let (now, table) = (self.shared.registry.now(), self.shared.routes.borrow().clone());
-        let (mut silent_seconds, mut was_shut_down) = (None, false);
+        let now = self.shared.registry.now();
+        let table = self.shared.routes.borrow().clone();
+        let mut silent_seconds = None;
+        let mut was_shut_down = false;
         let written =
             self.shared.registry.modify_without_admission_while(Kind::Node, self.node, Some(self.guard), |object| {
                 let Some(old) = object.as_node() else { return Ok(Verdict::Keep) };
@@ -718,11 +721,13 @@ impl Session<'_> {
     fn reported_pod<'p>(&self, object: &'p Object, report: &Report) -> Result<&'p Pod, ApiError> {
         let pod = object.as_pod().filter(|_| object.meta().uid == report.uid);
         let pod = pod.ok_or_else(|| {
-            let (key, uid) = (object.key(), &object.meta().uid);
+            let key = object.key();
+            let uid = &object.meta().uid;
             ApiError::Precondition(format!("pod {key} has the uid {uid}, not {}: the one reported is gone", report.uid))
         })?;
         if pod.node_name() != Some(self.node) {
-            let (key, node) = (object.key(), pod.node_name().unwrap_or("no node"));
+            let key = object.key();
+            let node = pod.node_name().unwrap_or("no node");
             return Err(ApiError::Precondition(format!("pod {key} is bound to {node}, not to {}", self.node)));
         }
         Ok(pod)
@@ -766,7 +771,8 @@ fn pod_message(delivery: Delivery) -> Option<EncodedMessage> {
 
 /// A copy of the pod with another status.
 fn with_status(pod: &Pod, status: PodStatus) -> Pod {
-    let (api_version, kind) = (pod.api_version.clone(), pod.kind.clone());
+    let api_version = pod.api_version.clone();
+    let kind = pod.kind.clone();
     Pod { api_version, kind, metadata: pod.metadata.clone(), spec: pod.spec.clone(), status: Some(status) }
 }
 

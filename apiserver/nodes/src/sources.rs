@@ -51,7 +51,8 @@ impl Sources {
     /// # Errors
     /// When the objects cannot be watched.
     pub fn before(&mut self, pod: &CachedObject) -> Result<Vec<EncodedMessage>, ApiError> {
-        let (namespace, uid) = (pod.namespace(), &*pod.outline.uid);
+        let namespace = pod.namespace();
+        let uid = &*pod.outline.uid;
         let source = |reference: &Reference| match reference {
             Reference::ConfigMap(name) => (Kind::ConfigMap, format!("{namespace}/{name}")),
             Reference::Secret(name) => (Kind::Secret, format!("{namespace}/{name}")),

@@ -31,7 +31,8 @@ pub async fn read(storage: &Storage) -> Result<StoredStage, ApiError> {
 /// When the cluster has left the stage that the caller has read, is not ready for that step, or the store cannot be
 /// written.
 pub async fn set(registry: &Registry, request: SetEncryptionStageRequest) -> Result<(), ApiError> {
-    let (expected, wanted) = (request.present(), request.stage());
+    let expected = request.present();
+    let wanted = request.stage();
     loop {
         registry.catch_up().await?;
         let StoredStage { stage: present, revision } = registry.cache.encryption_stage();
@@ -98,7 +99,8 @@ impl StageStep {
 
     /// Why this node keeps the cluster from taking the step.
     fn obstacle(self, node: &Node, is_upwards: bool) -> Option<String> {
-        let (name, reached) = (node.name(), node.encryption_stage());
+        let name = node.name();
+        let reached = node.encryption_stage();
         let is_too_old = is_upwards && !node.can_encrypt();
         // On the way back, a node that has never reached the present stage is ahead of the others.
         let lags = if is_upwards { reached < self.present } else { reached > self.present };
@@ -125,7 +127,8 @@ fn shared_key(nodes: &[&Node]) -> Option<String> {
     let mut owners = BTreeMap::new();
     nodes.iter().find_map(|node| {
         let key = node.network().map(|network| &network.public_key).filter(|key| !key.is_empty())?;
-        let (first, second) = (owners.insert(key, node.name())?, node.name());
+        let first = owners.insert(key, node.name())?;
+        let second = node.name();
         Some(format!("nodes {first} and {second} have the same key: {}", crate::peers::SHARED_KEY_REMEDY))
     })
 }

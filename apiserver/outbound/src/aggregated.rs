@@ -121,7 +121,8 @@ impl Outbound {
     ) -> BoxFuture<'a, Result<Response<Incoming>, CallError>> {
         Box::pin(async move {
             let AggregatedServer { service, trust, .. } = server;
-            let (host, headers) = (format!("{}.{}.svc", service.name, service.namespace), request.headers_mut());
+            let host = format!("{}.{}.svc", service.name, service.namespace);
+            let headers = request.headers_mut();
             // The caller must not be able to choose these headers.
             dial::keep_headers(headers, |name| !name.starts_with("x-remote-"));
             let value = |text: &str| HeaderValue::try_from(text).map_err(|_| CallError::Header(text.to_owned()));

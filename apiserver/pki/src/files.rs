@@ -185,7 +185,8 @@ impl Directory {
 
     /// Writes a file atomically, by renaming a temporary file, so that nobody reads half of it.
     fn write_file(&self, name: &str, text: &str) -> Result<(), FilesError> {
-        let (path, draft) = (self.0.join(name), self.0.join(format!("{name}.new")));
+        let path = self.0.join(name);
+        let draft = self.0.join(format!("{name}.new"));
         replace(&path, &draft, text.as_bytes(), ReadableBy::Owner, Fsync::ContentAndName)
             .map_err(failed("write", &path))
     }

@@ -91,7 +91,8 @@ mod tests {
     #[test]
     fn the_administrators_login_is_renewed_after_two_thirds_of_a_year() {
         let (dir, now) = (tempfile::tempdir().expect("a directory"), SystemTime::now());
-        let (authority, directory) = (Authority::create(now).expect("a CA"), Directory(dir.path().to_owned()));
+        let authority = Authority::create(now).expect("a CA");
+        let directory = Directory(dir.path().to_owned());
         let [first, early, late] = [0, 230, 250].map(|days| {
             let then = now + Duration::from_secs(days * 86_400);
             renew(&authority, &directory, "https://localhost:1", then).expect("written");

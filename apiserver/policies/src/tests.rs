@@ -35,7 +35,8 @@ fn verdict(policy: &str, actions: &str) -> Verdict {
 fn policies_decide() {
     let one = |fields: &str| format!("validations: [{{{fields}}}]");
     let never = one("expression: 'false'");
-    let (broken, unmet) = ("{name: a, expression: object.none}", "{name: b, expression: 'false'}");
+    let broken = "{name: a, expression: object.none}";
+    let unmet = "{name: b, expression: 'false'}";
     for (policy, want) in [
         (one("expression: oldObject == null && namespaceObject.team == 'a'"), "allowed"),
         (one("expression: object.size <= params.max"), "422 failed expression: object.size <= params.max"),
@@ -92,7 +93,8 @@ fn rules_match() {
         (excluded, Some("a"), None),
     ] {
         let binding = Binding::read(&object("b", &format!("matchResources: {{{rules}}}"))).expect("a binding");
-        let (operation, resource) = ("CREATE", "pods");
+        let operation = "CREATE";
+        let resource = "pods";
         let request = |version| Attributes {
             operation,
             group: "",
@@ -149,7 +151,8 @@ fn mutating_policy() -> String {
 
 #[test]
 fn the_problems_of_a_mutating_policy_have_their_field_and_reason() {
-    let (object, expression) = ("'Object{a: variables.a}'", "mutations[0].applyConfiguration.expression: ");
+    let object = "'Object{a: variables.a}'";
+    let expression = "mutations[0].applyConfiguration.expression: ";
     let patch = |source: &str| format!("patchType: JSONPatch, jsonPatch: {{expression: '{source}'}}");
     for (from, to, field, want) in [
         ("", "", "", ""),

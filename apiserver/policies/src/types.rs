@@ -136,7 +136,8 @@ impl Webhook {
     /// When a field has a wrong type or value. A wrong `clientConfig` is no error: the call fails, and the webhook's
     /// `failurePolicy` decides.
     pub fn read(element: &Json, is_mutating: bool) -> Result<Webhook, Problem> {
-        let (mut spec, mut faults) = (AdmissionWebhook::default(), Vec::new());
+        let mut spec = AdmissionWebhook::default();
+        let mut faults = Vec::new();
         spec.read(element.clone(), &mut faults);
         let tolerated = ["clientConfig", "admissionReviewVersions", "sideEffects"];
         faults.retain(|fault| !tolerated.iter().any(|field| fault.is_within(field)));

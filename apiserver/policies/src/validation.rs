@@ -119,8 +119,8 @@ impl Found {
         if matches!(patch_type, PatchType::Unset | PatchType::Unknown(_)) {
             return;
         }
-        let (configuration, patches) =
-            (apply_configuration.as_ref().map(|it| &it.expression), json_patch.as_ref().map(|it| &it.expression));
+        let configuration = apply_configuration.as_ref().map(|it| &it.expression);
+        let patches = json_patch.as_ref().map(|it| &it.expression);
         for (own_type, field, source, wanted) in [
             (PatchType::ApplyConfiguration, "applyConfiguration", configuration, Wanted::Object),
             (PatchType::JSONPatch, "jsonPatch", patches, Wanted::Patches),

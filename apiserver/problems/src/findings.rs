@@ -109,7 +109,8 @@ impl PodCounts {
             Kind::ReplicationController => workload.content::<ReplicationController>()?.status.ready_replicas,
             Kind::DaemonSet => {
                 let status = &workload.content::<DaemonSet>()?.status;
-                let (wanted, present) = (status.desired_number_scheduled, status.current_number_scheduled);
+                let wanted = status.desired_number_scheduled;
+                let present = status.current_number_scheduled;
                 return Some(PodCounts { wanted, present, ready: status.number_ready });
             }
             _ => return None,
@@ -278,7 +279,8 @@ fn of_api_service(stored: &StoredDocument, subject: ProblemObject) -> Option<Fin
 
 fn of_alarm_target(object: &Object, subject: ProblemObject) -> Option<Finding> {
     let status = AlarmTarget::read(object)?.status;
-    let (cause, since) = (format!("it takes no messages: {}", status.failure), status.failing_since?);
+    let cause = format!("it takes no messages: {}", status.failure);
+    let since = status.failing_since?;
     let mut finding = Finding::new(ProblemKind::AlarmTargetFailing, subject, &cause, Some(since));
     finding.problem.command = minictl(&["alarms", "test", &object.meta().name], "");
     Some(finding)

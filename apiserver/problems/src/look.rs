@@ -113,7 +113,8 @@ impl Look<'_> {
     pub fn list(&mut self, since: Option<Time>, mut problem: Problem) {
         let since_ms = self.since_ms(&problem.id, since).min(self.timers.now_ms);
         problem.since = Time::from_unix_ms(since_ms);
-        let (id, listed) = (problem.id.clone(), Some(problem));
+        let id = problem.id.clone();
+        let listed = Some(problem);
         self.found.insert(id, Sighting { since_ms, listed, has_begun: true, ..Sighting::default() });
     }
 

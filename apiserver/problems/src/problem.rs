@@ -44,7 +44,9 @@ impl ProblemObject {
         let is_kind =
             (1..=63).contains(&owner.kind.len()) && owner.kind.bytes().all(|byte| byte.is_ascii_alphanumeric());
         let is_name = (1..=253).contains(&owner.name.len()) && owner.name.bytes().all(|byte| byte.is_ascii_graphic());
-        let (kind, namespace, name) = (owner.kind.clone(), meta.namespace.clone(), owner.name.clone());
+        let kind = owner.kind.clone();
+        let namespace = meta.namespace.clone();
+        let name = owner.name.clone();
         (is_kind && is_name).then_some(ProblemObject { kind, namespace, name })
     }
 

@@ -121,10 +121,15 @@ impl ProblemTracker {
         warnings.forget_old(timers, |pod| pods.contains_key(&pod.key()));
         self.first_look_ms = self.first_look_ms.min(timers.now_ms);
 
-        let (now, patience, before) = (Time::from_unix_ms(timers.now_ms), self.patience, &self.sightings);
+        let now = Time::from_unix_ms(timers.now_ms);
+        let patience = self.patience;
+        let before = &self.sightings;
         let newcomer_until_ms = self.first_look_ms + patience.ms(NEWCOMER_S);
-        let (is_newcomer, found) = (timers.now_ms < newcomer_until_ms, BTreeMap::new());
-        let (holds_back, next_ms, young) = (false, None, BTreeMap::new());
+        let is_newcomer = timers.now_ms < newcomer_until_ms;
+        let found = BTreeMap::new();
+        let holds_back = false;
+        let next_ms = None;
+        let young = BTreeMap::new();
         let mut look = Look {
             view,
             facts,
@@ -146,7 +151,8 @@ impl ProblemTracker {
             look.has_come_ms(newcomer_until_ms);
         }
         let is_settled = look.has_come_ms(timers.steady_since_ms + patience.ms(SETTLE_S));
-        let (holds_back, look_again_at) = (look.holds_back, look.next_ms.map(Time::from_unix_ms));
+        let holds_back = look.holds_back;
+        let look_again_at = look.next_ms.map(Time::from_unix_ms);
         let early = look.young;
         self.sightings = look.found;
 

@@ -89,7 +89,9 @@ impl Decoder {
     /// When the bytes are not valid SPDY, or exceed a size limit.
     pub fn next_frame(&mut self) -> Result<Option<Frame>, Broken> {
         while let Some(mut head) = self.buffer.get(..HEAD_BYTES) {
-            let (first, flags, length) = (head.get_u32(), head.get_u8(), head.get_uint(3) as usize);
+            let first = head.get_u32();
+            let flags = head.get_u8();
+            let length = head.get_uint(3) as usize;
             if length > MAX_FRAME_BYTES {
                 return Err(Broken("a frame is larger than 1 MiB"));
             }
@@ -97,7 +99,8 @@ impl Decoder {
                 break;
             }
             let mut rest = self.buffer.split_to(HEAD_BYTES + length).freeze().slice(HEAD_BYTES..);
-            let (version, kind) = ((first >> 16) as u16, first as u16);
+            let version = (first >> 16) as u16;
+            let kind = first as u16;
             if version & 0x8000 == 0 {
                 return Ok(Some(Frame::Data { stream: first, bytes: rest, is_last: flags & FIN != 0 }));
             }
@@ -167,7 +170,8 @@ impl Encoder {
     pub fn reply(&mut self, stream: u32) -> Bytes {
         let head = if std::mem::replace(&mut self.has_sent_headers, true) { &[][..] } else { &ZLIB_HEAD };
         // The four zero bytes are the number of headers. The empty block flushes the client's inflater.
-        let (no_headers, flush) = (uncompressed_block(&[0; 4]), uncompressed_block(&[]));
+        let no_headers = uncompressed_block(&[0; 4]);
+        let flush = uncompressed_block(&[]);
         control(SYN_REPLY, &[&stream.to_be_bytes(), head, &no_headers, &flush].concat())
     }
 }
@@ -218,12 +222,15 @@ mod tests {
     }
 
     fn conversation() -> Vec<u8> {
-        let (settings, reset) = (control(4, &[0; 4]), control(RST_STREAM, &[0, 0, 0, 3, 0, 0, 0, 5]));
+        let settings = control(4, &[0; 4]);
+        let reset = control(RST_STREAM, &[0, 0, 0, 3, 0, 0, 0, 5]);
         [open(1, COMPRESSED[0]), settings, open(3, COMPRESSED[1]), data(3, b"text", true), ping(7), reset].concat()
     }
 
     fn decode(bytes: &[u8], mut piece: impl FnMut() -> usize) -> Result<Vec<Frame>, Broken> {
-        let (mut decoder, mut frames, mut rest) = (Decoder::default(), Vec::new(), bytes);
+        let mut decoder = Decoder::default();
+        let mut frames = Vec::new();
+        let mut rest = bytes;
         while let Some(some) = rest.split_off(..piece().min(rest.len())).filter(|some| !some.is_empty()) {
             decoder.push(some);
             while let Some(frame) = decoder.next_frame()? {

@@ -46,7 +46,8 @@ fn read((kind, mut json): (Kind, Json)) -> Option<Object> {
 
 /// Lets every user read the certificate of the gateway's CA. The keys beside it are encrypted.
 fn gateway_ca_reader() -> [(Kind, Json); 2] {
-    let (name, group) = ("minipod:gateway-ca-reader", "rbac.authorization.k8s.io");
+    let name = "minipod:gateway-ca-reader";
+    let group = "rbac.authorization.k8s.io";
     let metadata = json!({"namespace": minipod_routing::NAMESPACE, "name": name});
     let names = [minipod_routing::certificate_names::CA_CONFIG_MAP];
     let rule = json!({"verbs": ["get"], "apiGroups": [""], "resources": ["configmaps"], "resourceNames": names});

@@ -38,7 +38,8 @@ pub(crate) struct Leader {
 
 impl Leader {
     pub fn new(registry: Arc<Registry>, server: &Identity, node_grace: Duration) -> Leader {
-        let (name, term) = (format!("{} {}", server.id, server.relay), (node_grace * 2 / 3).clamp(TERM.0, TERM.1));
+        let name = format!("{} {}", server.id, server.relay);
+        let term = (node_grace * 2 / 3).clamp(TERM.0, TERM.1);
         Leader { registry, name, term, found: OnceLock::new(), renewed: Mutex::default() }
     }
 
@@ -55,7 +56,8 @@ impl Leader {
     /// Lets the next server take over at once.
     pub async fn resign(&self) {
         if let Some(own) = self.registry.cache.leader().filter(|seen| seen.holder == self.name) {
-            let (guard, gone) = (Guard::new(keys::leader(), own.revision), KeyWrite::Delete(keys::leader()));
+            let guard = Guard::new(keys::leader(), own.revision);
+            let gone = KeyWrite::Delete(keys::leader());
             // If this fails, the next server only waits longer.
             let _ = self.registry.storage.txn(vec![guard], vec![gone]).await;
         }
@@ -78,7 +80,8 @@ impl Lead for Leader {
         } else if !self.is_free(seen.as_ref()) {
             return false;
         }
-        let (sent, guard) = (Instant::now(), Guard::new(keys::leader(), seen.map_or(0, |seen| seen.revision)));
+        let sent = Instant::now();
+        let guard = Guard::new(keys::leader(), seen.map_or(0, |seen| seen.revision));
         let written =
             self.registry.storage.txn(vec![guard], vec![KeyWrite::Put(keys::leader(), self.name.clone().into())]).await;
         let Ok(CommitOutcome::Done { revision }) = written else { return false };

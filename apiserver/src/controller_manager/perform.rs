@@ -47,7 +47,9 @@ impl Controllers {
         };
         plan.warning.into_iter().for_each(|(reason, message)| tell(("Warning", reason, message)));
 
-        let (mut first, mut creations, mut deletions) = (Vec::new(), Vec::new(), Vec::new());
+        let mut first = Vec::new();
+        let mut creations = Vec::new();
+        let mut deletions = Vec::new();
         let scales = plan.writes.iter().any(|write| matches!(write, PlannedWrite::Scale(..)));
         let mut has_trial = false;
         for write in plan.writes {

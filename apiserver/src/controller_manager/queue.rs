@@ -162,7 +162,8 @@ mod tests {
 
     #[test]
     fn a_task_runs_alone_and_ever_later_after_failures() {
-        let (mut queue, task) = (TaskQueue::new(QueueMetrics::default()), "a/b".to_owned());
+        let mut queue = TaskQueue::new(QueueMetrics::default());
+        let task = "a/b".to_owned();
         let soon = || Instant::now() + Duration::from_millis(1);
         queue.push(task.clone());
         queue.push(task.clone());

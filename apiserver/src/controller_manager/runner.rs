@@ -116,7 +116,8 @@ pub(crate) struct ObjectChange<'a> {
 
 impl<'a> ObjectChange<'a> {
     fn of((before, after): &'a States) -> Option<ObjectChange<'a>> {
-        let (before, after) = (before.as_ref(), after.as_ref());
+        let before = before.as_ref();
+        let after = after.as_ref();
         let last = after.or(before)?;
         Some(ObjectChange { kind: last.object.stored_kind(), before, after, last })
     }
@@ -132,7 +133,8 @@ pub(crate) async fn run<C: Controller>(controller: Arc<C>, registry: Arc<Registr
     let follower =
         registry.cache.follow(move |kind, _| C::follows(kind) || (C::follows_while_busy(kind) && is_busy.load(SeqCst)));
     let mut signals = controller.signals().fuse();
-    let (mut running, mut uncounted) = (JoinSet::new(), JoinSet::new());
+    let mut running = JoinSet::new();
+    let mut uncounted = JoinSet::new();
     loop {
         until_turned_on(controller.runs_on(), &registry).await;
         let may_start = match controller.runs_on() {

@@ -157,7 +157,8 @@ async fn note_old_dependents(registry: &Registry, started: Time) -> Result<(), A
         let is_new = |meta: &ObjectMeta| meta.creation_timestamp.is_some_and(|time| own_time.contains(&time.unix_ms()));
         let old = all.filter(|entry| !is_new(entry.object.meta()) && !entry.object.meta().owner_references.is_empty());
         let list = old.flat_map(|entry| uid_digest(&entry.object.meta().uid)).collect();
-        let (guard, write) = (Guard::new(keys::old_dependents(), 0), KeyWrite::Put(keys::old_dependents(), list));
+        let guard = Guard::new(keys::old_dependents(), 0);
+        let write = KeyWrite::Put(keys::old_dependents(), list);
         registry.storage.txn(vec![guard], vec![write]).await?;
     }
 }
@@ -186,7 +187,8 @@ mod tests {
     #[tokio::test(flavor = "multi_thread")]
     async fn a_relist_and_a_deletion_bring_back_only_the_built_in_services() {
         let test = TestChain::start().await;
-        let (chain, registry) = (&test.chain, &test.chain.registry);
+        let chain = &test.chain;
+        let registry = &test.chain.registry;
         let controller = SetupController { chain: Arc::clone(chain), started: registry.now(), is_done: Arc::default() };
         let mut queue = TaskQueue::new(QueueMetrics::default());
         controller.after_relist(&mut Vec::new(), &mut queue);

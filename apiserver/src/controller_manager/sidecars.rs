@@ -63,7 +63,8 @@ impl Controllers {
     pub(super) async fn step_sidecar(&self, task: &ControllerTask, object: (Kind, &str)) -> TaskOutcome {
         let mut busy = self.releases.busy.lock().await;
         let mut memory = lock(&self.releases.memories).remove(task).unwrap_or_default();
-        let (began, now) = (Instant::now(), self.chain.registry.now());
+        let began = Instant::now();
+        let now = self.chain.registry.now();
         let of_others: HashSet<String> = busy.values().flatten().cloned().collect();
         let mut plan = sidecar::plan(object, &mut memory, &of_others, &PlanContext { now, ..self.context(None) });
         busy.insert(task.clone(), std::mem::take(&mut plan.workloads));

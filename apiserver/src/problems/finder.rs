@@ -109,7 +109,8 @@ impl ProblemFinder {
     }
 
     async fn follow(self: &Arc<Self>) {
-        let (mut data, mut scheduler) = (self.sources.data.clone(), self.sources.scheduler.clone());
+        let mut data = self.sources.data.clone();
+        let mut scheduler = self.sources.scheduler.clone();
         loop {
             let revision = self.cache().revision();
             let (found, lasts) = self.current().await;
@@ -139,9 +140,11 @@ mod tests {
 
     #[tokio::test]
     async fn users_share_a_look_until_a_fact_changes() {
-        let (data, scheduler) = (watch::Sender::default(), watch::Sender::default());
+        let data = watch::Sender::default();
+        let scheduler = watch::Sender::default();
         let cache = Cache::new(Limits::default(), &Registry::default());
-        let (patience, data) = (Patience::USUAL, data.subscribe());
+        let patience = Patience::USUAL;
+        let data = data.subscribe();
         let sessions = Sessions::new(Identity::new(String::new(), String::new()), cache.clone(), &Registry::default());
         let sources =
             ProblemSources { cache, sessions, data, scheduler: scheduler.subscribe(), patience, restarted_ms: None };

@@ -27,7 +27,8 @@ pub fn register_metric(metrics: &Registry, finder: Arc<ProblemFinder>) {
 }
 
 fn render(found: &FoundProblems) -> String {
-    let (page, mut named) = (Registry::default(), BTreeSet::from([""]));
+    let page = Registry::default();
+    let mut named = BTreeSet::from([""]);
     for problem in &found.problems {
         if named.len() <= MAX_NAMESPACES {
             named.insert(problem.namespace.as_str());

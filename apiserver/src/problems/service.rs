@@ -27,7 +27,9 @@ grpc_service! {
 
 impl ProblemsApi {
     async fn list(&self, request: Request<ListProblemsRequest>) -> Result<Response<ProblemList>, Status> {
-        let (caller, policy, cache) = (Caller::of(&request), self.access.roles.policy(), self.finder.cache());
+        let caller = Caller::of(&request);
+        let policy = self.access.roles.policy();
+        let cache = self.finder.cache();
         let namespace = request.into_inner().namespace;
         if !namespace.is_empty() {
             keys::check_name("namespace", &namespace)?;

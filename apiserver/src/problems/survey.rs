@@ -174,9 +174,12 @@ pub(super) struct Survey {
 impl Survey {
     /// Applies the rules. This may take long in a large cluster, above all without an `earlier` survey.
     pub fn look(sources: &ProblemSources, earlier: Option<Survey>) -> Survey {
-        let (cache, cpu_before, timers) = (&*sources.cache, thread_cpu_time(), Timers::now());
+        let cache = &*sources.cache;
+        let cpu_before = thread_cpu_time();
+        let timers = Timers::now();
         // Both are read before the objects. A change during the look then causes another look.
-        let (inputs, revision) = (LookInputs::read(sources, timers), cache.revision());
+        let inputs = LookInputs::read(sources, timers);
+        let revision = cache.revision();
         let earlier_debt_ends = earlier.as_ref().map(|earlier| earlier.debt_ends);
         // The revision goes back if the store is restored from a snapshot.
         let (mut tracker, noted_until) = match earlier {

@@ -274,7 +274,8 @@ impl Args {
                     self.peer_key_file.clone(),
                     self.peer_trusted_ca_file.clone(),
                 )?;
-                let (dir, members) = (self.data_dir.clone(), members.clone());
+                let dir = self.data_dir.clone();
+                let members = members.clone();
                 Ok(StoreAt::Replica(Replica { dir, name, members, listen, tls }))
             }
         }

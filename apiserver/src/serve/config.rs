@@ -63,7 +63,9 @@ impl std::fmt::Display for StoreAt {
             StoreAt::Etcd(addresses) => write!(f, "etcd://{}", addresses.join(",")),
             StoreAt::Embedded(dir) => write!(f, "embedded in {}", dir.display()),
             StoreAt::Replica(replica) => {
-                let (name, dir, all) = (&replica.name, replica.dir.display(), replica.members.len());
+                let name = &replica.name;
+                let dir = replica.dir.display();
+                let all = replica.members.len();
                 write!(f, "embedded in {dir}, member {name} of {all}")
             }
         }
@@ -178,7 +180,8 @@ impl Config {
     /// A function that returns the present names and addresses for this server's certificate.
     pub(super) fn hosts(&self, settings: SettingsSlot) -> impl Fn() -> Vec<String> + Send + Sync + use<> {
         let listen = self.secure.map_or(SocketAddr::from(([0, 0, 0, 0], 0)), |secure| secure.address);
-        let (advertise, names) = (self.advertise.clone(), self.pki.names.clone());
+        let advertise = self.advertise.clone();
+        let names = self.pki.names.clone();
         move || {
             let mut names = names.clone();
             names.push(settings.get().services.api_address().to_string());

@@ -98,7 +98,8 @@ mod tests {
 
     #[tokio::test]
     async fn early_connections_are_served_only_if_the_store_confirms_their_ca() {
-        let (own, other) = (new_pki(), new_pki());
+        let own = new_pki();
+        let other = new_pki();
         for (confirmed, is_served) in [(&own, true), (&other, false)] {
             let listener = TcpListener::bind("127.0.0.1:0").await.expect("a port");
             let early = EarlyDoor::of(&own.authority, vec!["localhost".to_owned()]).expect("a door");

@@ -190,6 +190,7 @@ fn nodes(parts: &Parts, shared: session::Shared) -> NodesApi {
     let heartbeat_ms = i64::try_from(heartbeat.as_millis()).unwrap_or(5_000);
     let registrar =
         Registrar::new(Arc::clone(&parts.chain), Arc::clone(&parts.sessions), shared.routes.clone(), heartbeat_ms);
-    let (access, tunnels) = (Arc::clone(&parts.chain.access), Arc::clone(&parts.tunnels));
+    let access = Arc::clone(&parts.chain.access);
+    let tunnels = Arc::clone(&parts.tunnels);
     NodesApi { registrar, access, shared: Arc::new(shared), tunnels }
 }

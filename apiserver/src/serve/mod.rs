@@ -165,7 +165,8 @@ pub fn start(config: Config, shutdown: Shutdown) -> BoxFuture<'static, Result<Ru
 async fn start_parts(config: Config, shutdown: Shutdown) -> Result<Running, StartError> {
     // Bind the addresses first, so that a wrong one is reported before the store is opened.
     let ports = Ports::bind(&config)?;
-    let (audit, provider) = (AuditLog::open(&config.audit)?, Provider::new(&config.oidc)?);
+    let audit = AuditLog::open(&config.audit)?;
+    let provider = Provider::new(&config.oidc)?;
     let metrics = Arc::new(Metrics::default());
     let cache = Cache::new(config.limits, &metrics);
     state_metrics::register(&metrics, Arc::clone(&cache));
@@ -258,7 +259,8 @@ async fn start_parts(config: Config, shutdown: Shutdown) -> Result<Running, Star
     };
     let reporter = HealthReporter::new();
     let of_sessions = parts.start_loops(&config, queue, reporter.clone(), &shutdown);
-    let (plain, secure) = (ports.plain_address, ports.secure_address);
+    let plain = ports.plain_address;
+    let secure = ports.secure_address;
     parts.start_leading(&config, &shutdown);
     parts.start_controllers(secure, new_sessions, &shutdown);
     let services = grpc::services(&parts, &config, of_sessions, reporter)?;
@@ -309,15 +311,18 @@ impl Parts {
             &self.metrics,
         );
         tasks::spawn(claim_data::runner::run(Arc::clone(&self.claim_data), Arc::clone(&controllers.leader)), shutdown);
-        let (chain, leader) = (Arc::clone(&self.chain), Arc::clone(&controllers.leader));
+        let chain = Arc::clone(&self.chain);
+        let leader = Arc::clone(&controllers.leader);
         tasks::spawn(
             tasks::site_certificates::run(chain, self.pki.clone(), self.gateway.subscribe(), leader),
             shutdown,
         );
         let upkeep = ImageUpkeep::new(self.image_keepers.clone(), self.chain.recorder.clone(), config.node_grace);
-        let (cache, leader) = (Arc::clone(&self.registry.cache), Arc::clone(&controllers.leader));
+        let cache = Arc::clone(&self.registry.cache);
+        let leader = Arc::clone(&controllers.leader);
         self.start_controller(ImageController { upkeep, cache, leader }, shutdown);
-        let (chain, started) = (Arc::clone(&self.chain), self.registry.now());
+        let chain = Arc::clone(&self.chain);
+        let started = self.registry.now();
         let setup = SetupController { chain, started, is_done: Arc::default() };
         tokio::spawn(controllers.run(Arc::clone(&setup.is_done), shutdown.clone()));
         self.start_controller(setup, shutdown);
@@ -325,8 +330,10 @@ impl Parts {
 
     /// Starts the controllers that every server runs. `secure` is the address of the secure port.
     fn start_controllers(&self, secure: Option<SocketAddr>, new_sessions: mpsc::Receiver<String>, shutdown: &Shutdown) {
-        let (chain, pki) = (|| Arc::clone(&self.chain), || self.pki.clone());
-        let (registry, tunnels) = (|| Arc::clone(&self.registry), || Arc::clone(&self.tunnels));
+        let chain = || Arc::clone(&self.chain);
+        let pki = || self.pki.clone();
+        let registry = || Arc::clone(&self.registry);
+        let tunnels = || Arc::clone(&self.tunnels);
         self.start_controller(RoleController { chain: chain(), has_defaults: Default::default() }, shutdown);
         self.start_controller(AccountController { chain: chain(), pki: pki() }, shutdown);
         self.start_controller(CredentialController::new(chain(), pki()), shutdown);
@@ -338,14 +345,17 @@ impl Parts {
         self.start_controller(AttachmentController::new(chain()), shutdown);
         self.start_controller(EphemeralClaimController::new(chain()), shutdown);
         self.start_controller(ClaimRemovalController { registry: registry(), tunnels: tunnels() }, shutdown);
-        let (outbound, metrics) = (Arc::clone(&self.outbound), Arc::clone(&self.metrics));
+        let outbound = Arc::clone(&self.outbound);
+        let metrics = Arc::clone(&self.metrics);
         self.start_controller(ApiServiceController { chain: chain(), outbound, pki: pki(), metrics }, shutdown);
-        let (sessions, begun_sessions) = (Arc::clone(&self.sessions), Mutex::new(Some(new_sessions)));
+        let sessions = Arc::clone(&self.sessions);
+        let begun_sessions = Mutex::new(Some(new_sessions));
         self.start_controller(
             DirectoryController { chain: chain(), tunnels: tunnels(), sessions, begun_sessions },
             shutdown,
         );
-        let (api_port, lists) = (secure.map_or(0, |address| address.port()), self.addresses.clone());
+        let api_port = secure.map_or(0, |address| address.port());
+        let lists = self.addresses.clone();
         let told = Mutex::default();
         self.start_controller(AddressController { chain: chain(), pki: pki(), api_port, lists, told }, shutdown);
         if secure.is_some() {
@@ -362,7 +372,8 @@ impl Parts {
     /// Starts the tasks that get the cluster's keys and this server's certificate.
     fn start_pki(&self, config: &Config, shutdown: &Shutdown) {
         let url = config.secure.map(|_| format!("https://{}", self.sessions.identity().secure));
-        let (keeper, settings) = (Arc::clone(&self.keeper), self.registry.settings.clone());
+        let keeper = Arc::clone(&self.keeper);
+        let settings = self.registry.settings.clone();
         let hosts = config.hosts(settings.clone());
         let failures = Arc::clone(&self.own_failures);
         tasks::spawn(tasks::pki::run(keeper, settings, hosts, self.addresses.subscribe(), url, failures), shutdown);
@@ -391,7 +402,8 @@ impl Parts {
     /// The server is healthy while the cache follows the store. It is ready if the store also has space for new
     /// objects.
     fn checks(&self) -> http::Checks {
-        let (cache, registry) = (Arc::clone(&self.registry.cache), Arc::clone(&self.registry));
+        let cache = Arc::clone(&self.registry.cache);
+        let registry = Arc::clone(&self.registry);
         http::Checks {
             health: Arc::new(move || cache.trouble().map_or(Ok(()), Err)),
             ready: Arc::new(move || registry.cache.trouble().or_else(|| registry.space.trouble()).map_or(Ok(()), Err)),
@@ -405,7 +417,8 @@ impl Parts {
         let chain = || Arc::clone(&self.chain);
         let cache = || Arc::clone(&self.registry.cache);
         let storage = || self.registry.storage.clone();
-        let (sessions, recorder) = (|| Arc::clone(&self.sessions), || self.chain.recorder.clone());
+        let sessions = || Arc::clone(&self.sessions);
+        let recorder = || self.chain.recorder.clone();
         let (table, routes) = watch::channel(None);
 
         if let Some(snapshots) = self.snapshots.clone() {
@@ -413,7 +426,8 @@ impl Parts {
         }
         tokio::spawn(feed::follow(cache(), storage(), shutdown.clone()));
         tasks::spawn(tasks::settings::run(registry(), sessions(), recorder(), config.settings.clone()), shutdown);
-        let (members, grace) = (self.members.clone(), config.node_grace);
+        let members = self.members.clone();
+        let grace = config.node_grace;
         let own_failures = Arc::clone(&self.own_failures);
         let contact = ContactTask {
             registry: registry(),
@@ -437,8 +451,10 @@ impl Parts {
         tasks::spawn(tasks::events::run(chain(), queue), shutdown);
         tasks::spawn(tasks::health::run(reporter, cache()), shutdown);
         tasks::spawn(Arc::clone(&self.problems).run(), shutdown);
-        let (tunnels, problems) = (Arc::clone(&self.tunnels), Arc::clone(&self.problems));
-        let (identity, dir) = (sessions().identity().clone(), config.pki.dir.clone());
+        let tunnels = Arc::clone(&self.tunnels);
+        let problems = Arc::clone(&self.problems);
+        let identity = sessions().identity().clone();
+        let dir = config.pki.dir.clone();
         let alarms = AlarmsTask { registry: registry(), tunnels, problems, identity, grace, dir };
         tasks::spawn(Arc::new(alarms).run(), shutdown);
         tasks::spawn(tasks::memory::run(cache()), shutdown);

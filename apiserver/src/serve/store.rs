@@ -67,7 +67,8 @@ pub async fn open(
             (store, members)
         }
     };
-    let (client, follower) = (store.client(None).await?, store.client(Some(storage::following())).await?);
+    let client = store.client(None).await?;
+    let follower = store.client(Some(storage::following())).await?;
     let storage = Storage::from_clients(&client, &follower, config.max_txn_ops).with_own(store.transactor());
     Ok(OpenStore { storage, members, embedded: Some(store) })
 }
@@ -101,7 +102,8 @@ async fn open_growing(
         (options.name, options.client_urls) = (name, seat.client_urls.clone());
     }
     let store = open_embedded(options, config, metrics).await?;
-    let (own, dialer) = (own_member(&store).await?, Dialer { tls: Some(seat.tls.clone()), ..dialer });
+    let own = own_member(&store).await?;
+    let dialer = Dialer { tls: Some(seat.tls.clone()), ..dialer };
     let members = Members::growing(own.clone(), Growth::new(seat, &store, own, listener), dialer);
     Ok((store, members))
 }

@@ -80,7 +80,8 @@ impl Controller for ClaimRemovalController {
 /// Whether a pod keeps the deleted claim. The cache shows the claim's mark, so it also shows every pod that was bound
 /// before.
 fn has_pod(registry: &Registry, claim: &PersistentVolumeClaim) -> bool {
-    let (key, index) = (claim.key(), registry.storage_index());
+    let key = claim.key();
+    let index = registry.storage_index();
     let mut pods = index.keys(StorageQuery::PodsOfClaim, &key).filter_map(|pod| registry.cache.get(Kind::Pod, pod));
     pods.any(|entry| entry.object.as_pod().is_some_and(|pod| volumes::keeps_claim(pod, claim)))
 }

@@ -87,7 +87,8 @@ impl ContactTask {
 
     async fn write_summary(&self, interval: Duration) -> Result<(), ApiError> {
         let ContactTask { registry, sessions, members, .. } = self;
-        let (ours, nodes) = (sessions.identity(), sessions.nodes());
+        let ours = sessions.identity();
+        let nodes = sessions.nodes();
         let replicas = registry.cache.replicas();
         let mut writes = Vec::new();
         // A lone server without nodes writes nothing, so that an idle store stays idle.
@@ -117,7 +118,9 @@ impl ContactTask {
 
     /// Marks silent nodes, and removes pods from lost and deleted nodes, until the shutdown.
     async fn watch_nodes(&self, shutdown: &Shutdown) {
-        let (registry, sessions, grace) = (&self.registry, &self.sessions, self.grace);
+        let registry = &self.registry;
+        let sessions = &self.sessions;
+        let grace = self.grace;
         let every = (grace / 8).clamp(Duration::from_millis(50), Duration::from_secs(1));
         let mut tick = tokio::time::interval(every);
         tick.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
@@ -154,7 +157,8 @@ impl ContactTask {
                 tracing::warn!(server = gone, "another API server has stopped or is silent");
                 self.recorder.of_cluster(("Warning", "APIServerGone", message));
             }
-            let (cache, mut nodes) = (&registry.cache, Vec::new());
+            let cache = &registry.cache;
+            let mut nodes = Vec::new();
             if tidied.elapsed() < TIDY_PAUSE_PER_NODE * u32::try_from(cache.count(Kind::Node)).unwrap_or(u32::MAX) {
                 // Between two cleanups, only the nodes that have missed a heartbeat are checked.
                 let quiet = sessions.quiet_nodes(grace / 3, Instant::now());
@@ -194,7 +198,9 @@ impl ContactTask {
     }
 
     async fn mark_silent(&self, nodes: &[Arc<CachedObject>]) -> Result<(), ApiError> {
-        let (registry, sessions, grace) = (&self.registry, &self.sessions, self.grace);
+        let registry = &self.registry;
+        let sessions = &self.sessions;
+        let grace = self.grace;
         let now = Instant::now();
         for entry in registry.cache.troubled_nodes() {
             // Another server may have marked the node because it learned of the contact too late. The agent does not
@@ -228,7 +234,9 @@ impl ContactTask {
     }
 
     async fn mark_node(&self, name: &str, no_new_session: &Guard) -> Result<(), ApiError> {
-        let (registry, sessions, grace) = (&self.registry, &self.sessions, self.grace);
+        let registry = &self.registry;
+        let sessions = &self.sessions;
+        let grace = self.grace;
         let message = format!("the node has not been heard from for more than {} s", grace.as_secs_f64());
         let mut is_marked = false;
         let written = registry.modify_without_admission_while(Kind::Node, name, Some(no_new_session), |object| {

@@ -94,7 +94,8 @@ impl<'a> Remover<'a> {
 
     /// The number of heard nodes, and of all nodes. `troubled` is sorted by name, and has all tainted nodes.
     fn count_heard(&self, troubled: &[Arc<CachedObject>]) -> (usize, usize) {
-        let (now, all) = (Instant::now(), self.task.registry.cache.all(Kind::Node));
+        let now = Instant::now();
+        let all = self.task.registry.cache.all(Kind::Node);
         let is_tainted = |name: &String| {
             let found = troubled.binary_search_by(|entry| entry.key.cmp(name));
             found.is_ok_and(|at| troubled[at].object.as_node().and_then(node_loss::unreachable).is_some())
@@ -118,7 +119,8 @@ impl<'a> Remover<'a> {
     }
 
     async fn move_pod(&self, pod: &Arc<CachedObject>, guards: &[Guard], why: &str) -> Result<(), ApiError> {
-        let (old, node) = (pod.object.meta(), pod.node());
+        let old = pod.object.meta();
+        let node = pod.node();
         let written = match pod.object.as_pod().is_some_and(node_loss::is_movable) {
             true => self.task.registry.move_pod(pod, guards).await?,
             false => self.task.registry.give_up_pod(pod, guards).await?,

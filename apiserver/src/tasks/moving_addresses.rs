@@ -71,7 +71,8 @@ impl Controller for AddressController {
     }
 
     async fn reconcile(&self, (): &(), _: Option<String>) -> Result<TaskOutcome, ApiError> {
-        let (registry, pki) = (&self.chain.registry, self.pki.wait().await);
+        let registry = &self.chain.registry;
+        let pki = self.pki.wait().await;
         if self.lists.borrow().is_none() {
             super::retry::caught_up(registry).await;
         }
@@ -80,7 +81,8 @@ impl Controller for AddressController {
             self.send(MovingAddresses::default());
             return Ok(TaskOutcome::DONE);
         };
-        let (settings, nodes) = (registry.settings.get(), cache.all(Kind::Node));
+        let settings = registry.settings.get();
+        let nodes = cache.all(Kind::Node);
         let mut taken = own_addresses(&nodes, cache);
         taken.extend(further_cluster_ips(cache, settings.pods.addresses()));
         let is_usable =

@@ -100,7 +100,8 @@ impl Services {
             self.addresses = OuterAddresses::default();
             cache.all(Kind::Node).into_iter().map(|node| (None, Some(node))).collect()
         });
-        let (mut has_new_rows, mut has_new_pool) = (false, false);
+        let mut has_new_rows = false;
+        let mut has_new_pool = false;
         for (before, after) in &changes {
             let Some(last) = after.as_ref().or(before.as_ref()) else { continue };
             match last.object.stored_kind() {
@@ -118,7 +119,8 @@ impl Services {
         }
         for key in stale {
             let route = network::route(&key, &network::slices_of(&key, cache), cache);
-            let (old, new) = (self.exposed.remove(&key), route.as_ref().and_then(exposed_addresses));
+            let old = self.exposed.remove(&key);
+            let new = route.as_ref().and_then(exposed_addresses);
             self.addresses.change(Kind::Service, &key, &old.unwrap_or_default(), new.as_deref().unwrap_or_default());
             has_new_rows |= self.rows.set(key.as_str().into(), route);
             self.exposed.extend(new.map(|addresses| (key, addresses)));

@@ -23,7 +23,8 @@ pub async fn run(registry: Arc<Registry>, mut lists: AddressLists, table: watch:
     super::retry::caught_up(&registry).await;
     let cache = &registry.cache;
     let follower = cache.follow(|kind, _| kind == Kind::Node);
-    let (mut known_stage, mut routes) = (None, BTreeMap::<String, Route>::new());
+    let mut known_stage = None;
+    let mut routes = BTreeMap::<String, Route>::new();
     let mut holders = AddressHolders::default();
     loop {
         // All arms are cancel safe.

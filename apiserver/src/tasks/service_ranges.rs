@@ -57,8 +57,10 @@ impl Controller for ServiceRangeController {
     }
 
     async fn reconcile(&self, (): &(), _: Option<String>) -> Result<TaskOutcome, ApiError> {
-        let (registry, settings) = (&self.registry, self.registry.settings.known().await?);
-        let (pods, services) = (settings.pods.addresses(), settings.services.addresses());
+        let registry = &self.registry;
+        let settings = self.registry.settings.known().await?;
+        let pods = settings.pods.addresses();
+        let services = settings.services.addresses();
         for entry in registry.cache.all(Kind::ServiceCIDR) {
             let is_current =
                 match service_ranges::next_step(&entry.key, &*registry.cache, pods, services, registry.now()) {
@@ -91,7 +93,8 @@ mod tests {
     #[tokio::test(flavor = "multi_thread")]
     async fn services_get_addresses_of_a_further_range_until_it_is_deleted() {
         let test = TestChain::start().await;
-        let (chain, registry) = (&test.chain, &test.chain.registry);
+        let chain = &test.chain;
+        let registry = &test.chain.registry;
         let mut settings = registry.settings.get();
         settings.services = "10.43.0.0/30".parse().expect("a range");
         registry.settings.set(settings);

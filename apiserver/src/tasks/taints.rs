@@ -177,7 +177,8 @@ mod tests {
 
     /// Checks the time that a pod's task gives to the queue. The test does not wait for that time.
     async fn expect_pause(controller: &TaintController, pod: &str, pause_s: u64) {
-        let (before, pause) = (Instant::now(), Duration::from_secs(pause_s));
+        let before = Instant::now();
+        let pause = Duration::from_secs(pause_s);
         let outcome = controller.reconcile(&(Kind::Pod, format!("default/{pod}")), None).await;
         let Ok(TaskOutcome::Done { again_at: Some(due) }) = outcome else { panic!("{pod}: {outcome:?}") };
         assert!((before + pause..=Instant::now() + pause).contains(&due), "{pod}: {:?}", due - before);
@@ -187,7 +188,8 @@ mod tests {
     async fn a_task_pauses_for_a_toleration_after_a_refused_deletion_and_while_the_store_is_away() {
         let mut test = TestChain::start().await;
         let controller = TaintController { chain: Arc::clone(&test.chain) };
-        let (chain, registry) = (&controller.chain, &controller.chain.registry);
+        let chain = &controller.chain;
+        let registry = &controller.chain.registry;
         chain.ensure_well_known_namespace("default").await.expect("a namespace");
         let webhook = json!({
             "name": "guard.example.com",

@@ -204,12 +204,14 @@ impl Storage {
         let from: Vec<u8> = from.into();
         let options = GetOptions::new().with_range(end).with_limit(limit).with_revision(revision);
         let get = self.endpoints.keys("list", Request::Read, |mut kv| {
-            let (from, options) = (from.clone(), options.clone());
+            let from = from.clone();
+            let options = options.clone();
             async move { kv.get(from, Some(options)).await }
         });
         let mut answer = get.await?;
         let read_at = answer.header().map_or(0, |header| header.revision());
-        let (more, count) = (answer.more(), answer.count());
+        let more = answer.more();
+        let count = answer.count();
         let items = answer.take_kvs().into_iter().map(|kv| self.decrypted(item(kv))).collect();
         Ok(Page { items, revision: read_at, more, count })
     }
@@ -239,7 +241,9 @@ impl Storage {
         // For each page the store counts all remaining keys. So a long range gets larger pages, and not more of them.
         const MAX_PAGES: i64 = 16;
         let end = prefix_end(prefix);
-        let (mut at, mut from, mut limit) = (revision, prefix.as_bytes().to_vec(), PAGE);
+        let mut at = revision;
+        let mut from = prefix.as_bytes().to_vec();
+        let mut limit = PAGE;
         loop {
             let page = self.page(from, end.clone(), limit, at).await?;
             limit = limit.max(page.count / MAX_PAGES);

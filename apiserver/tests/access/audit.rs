@@ -25,7 +25,8 @@ impl Log {
         let dir = tempfile::tempdir().expect("a directory");
         let file = dir.path().join("policy");
         fs::write(&file, format!("{{apiVersion: audit.k8s.io/v1, kind: Policy, {policy}}}")).expect("written");
-        let (audit_log_path, audit_policy_file) = (Some(dir.path().join("log")), (!policy.is_empty()).then_some(file));
+        let audit_log_path = Some(dir.path().join("log"));
+        let audit_policy_file = (!policy.is_empty()).then_some(file);
         (Log(dir), AuditArgs { audit_log_path, audit_log_maxsize: 1, audit_log_maxbackup: 2, audit_policy_file })
     }
 
@@ -107,7 +108,8 @@ async fn no_level_shows_a_secret_or_a_token() {
     admin.list_objects(Kind::Secret, &Query::all()).await.expect("listed");
     admin.delete_object(Kind::Secret, "default", "s", &DeleteOptions::default()).await.expect("deleted");
     secure.bearer(PLANTED).who_am_i().await.expect_err("no login");
-    let (token, join) = (reviews::delegator(&secure).await, secure.join_token("node", 1).await);
+    let token = reviews::delegator(&secure).await;
+    let join = secure.join_token("node", 1).await;
     reviews::post(&secure, &token, &format!("{}?token={token}", reviews::TOKEN), json!({"token": token})).await;
     secure.join(&join, "a", "machine").await.expect("joined");
     let user = User::with_role(&secure, "edit", "default").await;

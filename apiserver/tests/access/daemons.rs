@@ -90,7 +90,8 @@ async fn unbind(secure: &Secure, user: &str) {
 #[tokio::test]
 async fn a_node_reads_only_its_own_objects() {
     let secure = two_nodes().await;
-    let (a, why) = (secure.client("system:node:a", NODES), "a node may use its own objects");
+    let a = secure.client("system:node:a", NODES);
+    let why = "a node may use its own objects";
     for (kind, namespace) in [(Kind::Node, ""), (Kind::Pod, "default"), (Kind::Secret, "default")] {
         a.get_object(kind, namespace, "a").await.expect("its own");
         refused(a.get_object(kind, namespace, "b").await, why);
@@ -153,7 +154,8 @@ async fn a_node_cannot_write_the_pods_of_another() {
 #[tokio::test]
 async fn a_tunnel_belongs_to_its_node() {
     let secure = two_nodes().await;
-    let (mut session, admin) = (session(&secure, None).await, secure.admin());
+    let mut session = session(&secure, None).await;
+    let admin = secure.admin();
     let request = tokio::spawn(async move { admin.accept_node("a").await });
     let id = loop {
         if let server_message::Message::OpenStream(open) = next(&mut session).await {

@@ -46,7 +46,8 @@ impl User<'_> {
     /// The HTTP code, and each line of the answer.
     pub async fn lines(&self, request: &str, media_type: &str, body: String) -> (u16, Vec<Json>) {
         let answer = self.send(request, media_type, body).await;
-        let (code, body) = (answer.status().as_u16(), answer.into_body().collect().await.expect("a body").to_bytes());
+        let code = answer.status().as_u16();
+        let body = answer.into_body().collect().await.expect("a body").to_bytes();
         (code, serde_json::Deserializer::from_slice(&body).into_iter().map(|line| line.expect("JSON")).collect())
     }
 
@@ -104,13 +105,11 @@ async fn every_call_needs_its_right() {
     }
     assert!(refused > 200, "{refused}");
 
-    let (viewer, editor) =
-        (User::with_role(&secure, "view", "default").await, User::with_role(&secure, "edit", "default").await);
+    let viewer = User::with_role(&secure, "view", "default").await;
+    let editor = User::with_role(&secure, "edit", "default").await;
     let role = json!({"metadata": {"name": "r"}, "rules": [{"verbs": ["*"], "apiGroups": ["*"], "resources": ["*"]}]});
-    let (admin, roles) = (
-        User::with_role(&secure, "admin", "default").await,
-        "/apis/rbac.authorization.k8s.io/v1/namespaces/default/roles",
-    );
+    let admin = User::with_role(&secure, "admin", "default").await;
+    let roles = "/apis/rbac.authorization.k8s.io/v1/namespaces/default/roles";
     for (user, request, body, code) in [
         (&viewer, format!("GET {MAPS}"), json!({}), 200),
         (&viewer, "GET /api/v1/configmaps".into(), json!({}), 403),
@@ -265,7 +264,9 @@ async fn wrong_input_gets_a_clear_error() {
     let secure = Secure::start().await;
     let user = User::with_role(&secure, "cluster-admin", "").await;
     secure.add(object("ConfigMap", "name: a", "data: {a: b}")).await;
-    let (post, patch, operations) = (format!("POST {MAPS}"), format!("PATCH {MAPS}/a"), "application/json-patch+json");
+    let post = format!("POST {MAPS}");
+    let patch = format!("PATCH {MAPS}/a");
+    let operations = "application/json-patch+json";
     let doubling: Json =
         (0..60).map(|number| json!({"op": "copy", "from": "/data", "path": format!("/data/{number}")})).collect();
     for (request, media_type, body, code, words) in [

@@ -48,7 +48,8 @@ impl Provider {
         let own = OwnCertificate::new(&authority.issue(&subject, SystemTime::now()).expect("issued")).expect("good");
         let tls = tls::server(own, ClientCertificates::of(authority.certificate()).expect("a CA")).expect("TLS");
         let listener = TcpListener::bind("127.0.0.1:0").await.expect("a port");
-        let (curve, random) = (&signature::ECDSA_P256_SHA256_FIXED_SIGNING, SystemRandom::new());
+        let curve = &signature::ECDSA_P256_SHA256_FIXED_SIGNING;
+        let random = SystemRandom::new();
         let p256 = EcdsaKeyPair::generate_pkcs8(curve, &random).expect("a key");
         let provider = Provider {
             issuer: format!("https://{}/realm", listener.local_addr().expect("an address")),
@@ -66,7 +67,8 @@ impl Provider {
     }
 
     fn args(&self) -> OidcArgs {
-        let (oidc_issuer, oidc_ca_file) = (Some(self.issuer.clone()), Some(self.ca_file.path().to_owned()));
+        let oidc_issuer = Some(self.issuer.clone());
+        let oidc_ca_file = Some(self.ca_file.path().to_owned());
         OidcArgs { oidc_issuer, oidc_ca_file, oidc_client_id: Some("minipod".into()), ..OidcArgs::default() }
     }
 
@@ -87,7 +89,8 @@ impl Provider {
             json!({"iss": self.issuer, "aud": "minipod", "exp": end, "sub": "7", "email": "a@b", "org": "x"});
         claims.as_object_mut().expect("claims").extend(changes.as_object().cloned().expect("changes"));
         let parts = [json!({"alg": algorithm, "kid": algorithm.replace("none", "RS256")}), claims];
-        let (signed, random) = (parts.map(|part| encode(part.to_string().as_bytes())).join("."), SystemRandom::new());
+        let signed = parts.map(|part| encode(part.to_string().as_bytes())).join(".");
+        let random = SystemRandom::new();
         let mut proof = vec![0; self.rsa.public().modulus_len()];
         match algorithm {
             "RS256" => {
@@ -103,7 +106,8 @@ impl Provider {
 async fn serve(listener: TcpListener, tls: TlsAcceptor, issuer: String, key: Arc<Mutex<Json>>) {
     while let Ok((stream, _)) = listener.accept().await {
         let Ok(stream) = tls.accept(stream).await else { continue };
-        let (mut stream, mut head) = (BufReader::new(stream), String::new());
+        let mut stream = BufReader::new(stream);
+        let mut head = String::new();
         while stream.read_line(&mut head).await.is_ok_and(|bytes| bytes > 2) {}
         let body = match head.split(' ').nth(1) {
             Some("/realm/.well-known/openid-configuration") => {
@@ -156,7 +160,8 @@ async fn the_claims_decide() {
     // The server must refuse a token in which any character is changed. The test leaves the last character alone,
     // because base64 does not use all of its bits.
     for seed in 1..=60 {
-        let (mut rng, mut changed) = (TestRng(seed), good.clone());
+        let mut rng = TestRng(seed);
+        let mut changed = good.clone();
         let at = rng.roll(good.len() - 1);
         changed.replace_range(at..=at, ["", ".", "A", "_", "=", "é", "e30"][rng.roll(7)]);
         assert_eq!(secure.bearer(&changed).who_am_i().await.is_ok(), changed == good, "seed {seed}");
@@ -180,7 +185,8 @@ async fn new_keys_replace_the_old_ones() {
 
 #[tokio::test]
 async fn keys_come_only_from_a_trusted_provider() {
-    let (provider, other) = (Provider::start().await, Provider::start().await);
+    let provider = Provider::start().await;
+    let other = Provider::start().await;
     let plain = OidcArgs { oidc_issuer: Some(provider.issuer.replace("https", "http")), ..provider.args() };
     assert!(oidc::Provider::new(&plain).is_err_and(|error| error.to_string().contains("want https://")));
     let args = OidcArgs { oidc_ca_file: other.args().oidc_ca_file, ..provider.args() };

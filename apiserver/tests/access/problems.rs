@@ -90,7 +90,8 @@ async fn two_servers_list_the_same_problem_until_it_ends() {
 #[tokio::test]
 async fn problems_cost_no_write_and_are_listed_without_the_store() {
     let mut secure = Secure::with_config(hasten).await;
-    let (admin, team) = (secure.admin(), secure.client("team", ""));
+    let admin = secure.admin();
+    let team = secure.client("team", "");
     create_pod(&admin, ("default", "once"), "", "Failed").await;
     secure.add(binding("default", "team", "view")).await;
     until_listed(&team, "", &["PodFailed default/once"]).await;

@@ -21,7 +21,8 @@ pub async fn post(secure: &Secure, token: &str, path: &str, spec: Json) -> (u16,
     let request = if token.is_empty() { request } else { request.header("authorization", format!("Bearer {token}")) };
     let request = request.body(Body::new(json!({"spec": spec}).to_string())).expect("a request");
     let answer = secure.channel(&Credentials::none(secure.trust())).oneshot(request).await.expect("an answer");
-    let (code, body) = (answer.status().as_u16(), answer.into_body().collect().await.expect("a body").to_bytes());
+    let code = answer.status().as_u16();
+    let body = answer.into_body().collect().await.expect("a body").to_bytes();
     (code, serde_json::from_slice::<Json>(&body).expect("JSON")["status"].take())
 }
 
@@ -34,8 +35,9 @@ pub async fn delegator(secure: &Secure) -> String {
 #[tokio::test]
 async fn services_ask_about_tokens_and_rights() {
     let secure = Secure::start().await;
-    let (service, eve, name) =
-        (delegator(&secure).await, secure.account("eve").await, "system:serviceaccount:default:eve");
+    let service = delegator(&secure).await;
+    let eve = secure.account("eve").await;
+    let name = "system:serviceaccount:default:eve";
     secure.add(binding("default", name, "view")).await;
     let pods = |verb| json!({"verb": verb, "resource": "pods", "namespace": "default"});
     let path =

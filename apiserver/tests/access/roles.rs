@@ -30,7 +30,9 @@ const EVERYTHING: &str = r#""rules": [{"verbs": ["*"], "apiGroups": ["*"], "reso
 #[tokio::test]
 async fn a_binding_counts_from_its_creation_to_its_deletion() {
     let secure = Secure::start().await;
-    let (admin, eve, query) = (secure.admin(), secure.client("eve", ""), Query::namespace("default"));
+    let admin = secure.admin();
+    let eve = secure.client("eve", "");
+    let query = Query::namespace("default");
     for _ in 0..10 {
         admin.create_object(binding("default", "eve", "view"), false).await.expect("a binding");
         eve.list_objects(Kind::Pod, &query).await.expect("it counts at once");
@@ -61,7 +63,8 @@ async fn a_watch_ends_with_its_binding_or_its_token() {
         open(secure.channel(&Credentials::none(secure.trust())), Some(&token), "system:serviceaccount:default:robot")
             .await;
 
-    let (admin, options) = (secure.admin(), DeleteOptions::default());
+    let admin = secure.admin();
+    let options = DeleteOptions::default();
     admin.delete_object(Kind::ClusterRoleBinding, "", "eve", &options).await.expect("deleted");
     admin.delete_object(Kind::ServiceAccount, "default", "robot", &options).await.expect("deleted");
     for (events, why) in [(of_eve, "cannot watch configmaps"), (of_robot, "its ServiceAccount robot was deleted")] {
@@ -83,7 +86,8 @@ async fn a_watch_ends_with_its_binding_or_its_token() {
 #[tokio::test]
 async fn default_roles_collect_the_rules_of_others() {
     let secure = Secure::start().await;
-    let (eve, one) = (secure.client("eve", ""), Query::all().with_fields("metadata.name=collected"));
+    let eve = secure.client("eve", "");
+    let one = Query::all().with_fields("metadata.name=collected");
     secure.add(binding("", "eve", "admin")).await;
     refused(eve.list_objects(Kind::Node, &one).await, "cannot list nodes");
     let metadata = "name: more, labels: {rbac.authorization.k8s.io/aggregate-to-view: 'true'}";
@@ -163,7 +167,8 @@ async fn impersonation_needs_a_right_for_each_name() {
 #[tokio::test]
 async fn constrained_impersonation_needs_rights_for_the_identity_and_the_request() {
     let secure = Secure::start().await;
-    let (token, robot) = (secure.account("robot").await, "system:serviceaccount:default:robot");
+    let token = secure.account("robot").await;
+    let robot = "system:serviceaccount:default:robot";
     let rules = "rules: [
         {verbs: ['impersonate:user-info'], apiGroups: [authentication.k8s.io], resources: [users],
          resourceNames: [bob]},

@@ -96,7 +96,8 @@ async fn a_client_of_grpc_cannot_write_the_list_of_helpers() {
     let secure = Secure::with_config(|config| config.settings.values.has_controllers = false).await;
     secure.add(object("Sidecar", "name: a", &spec("", ""))).await;
     let stored = add_pod(&secure, "name: a").await;
-    let (mut of_old_client, mut changed) = (stored.clone(), stored.clone());
+    let mut of_old_client = stored.clone();
+    let mut changed = stored.clone();
     of_old_client.spec_mut().helpers.clear();
     helpers::edit(&mut changed, |helpers| helpers[0].image_pull_secrets.push("other/login".into()));
     for mut written in [of_old_client, changed.clone()] {

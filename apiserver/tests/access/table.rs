@@ -28,7 +28,8 @@ fn message(call: &str, kind: &str, place: &str) -> Vec<u8> {
     let metadata = with!(ObjectMeta { namespace: namespace.clone(), name: name.clone() });
     let mut object = Object::empty(Kind::from_name(kind).unwrap_or(Kind::Pod));
     object.meta_mut().expect("metadata").clone_from(&metadata);
-    let (kind, metadata) = (kind.to_owned(), Some(metadata));
+    let kind = kind.to_owned();
+    let metadata = Some(metadata);
     match call.strip_prefix("Objects/").unwrap_or(call) {
         "Create" => CreateRequest { object: Some(object), dry_run: true }.encode_to_vec(),
         "CreateMany" => CreateManyRequest { objects: vec![object], dry_run: true }.encode_to_vec(),

@@ -74,7 +74,8 @@ impl Judge {
     }
 
     fn look_at_claim(&mut self, world: &World, claim: &Claim, listed: &[BackupSummary]) -> Result<(), String> {
-        let (key, now) = (claim.key(), world.state().seconds);
+        let key = claim.key();
+        let now = world.state().seconds;
         let saved_at = newest_good_copy(listed, claim.name()).map(|(_, copy)| world.state().saved[&copy.snapshot].1);
         if saved_at < self.newest.get(&key).copied() {
             return Err(format!("{LAST_STAYS}: {key}"));

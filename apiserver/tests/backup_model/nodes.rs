@@ -133,7 +133,8 @@ impl ModelOrigin {
         let mut state = self.world.state();
         state.journal.push(claim.key());
         state.troubles.get(&claim.key()).cloned().map_or(Ok(()), Err)?;
-        let (dir, seconds) = (scratch(), state.seconds);
+        let dir = scratch();
+        let seconds = state.seconds;
         let root = dir.path().join("volume");
         fs::create_dir_all(root.join("empty")).unwrap();
         for (name, content) in files_of(&claim.key(), seconds) {

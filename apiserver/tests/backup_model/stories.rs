@@ -331,7 +331,8 @@ async fn retention_by_age_keeps_the_last_backup_of_each_period_once_a_backup_is_
         ..Manifest::default()
     }));
     all[0].plan = "BackupPlan/other/uid".into();
-    let (plan, claims) = (world.plan("blog"), [world.claim("blog/posts").unwrap()]);
+    let plan = world.plan("blog");
+    let claims = [world.claim("blog/posts").unwrap()];
     assert_eq!(expired(&plan, &all, &claims, &[].into()), [""; 0]);
 
     all.last_mut().unwrap().claims[0].sequence = 1;

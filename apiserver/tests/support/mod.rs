@@ -176,7 +176,9 @@ impl Server {
         let (trigger, shutdown) = Shutdown::manual();
         let running = serve::start(config, shutdown).await.expect("the server starts");
         let metrics = running.metrics_address.expect("it serves metrics");
-        let (address, secure, pki) = (running.address, running.secure, running.pki.clone());
+        let address = running.address;
+        let secure = running.secure;
+        let pki = running.pki.clone();
         Server { address, metrics, secure, pki, trigger: Some(trigger), running: Some(running) }
     }
 

@@ -90,7 +90,8 @@ impl Dialer {
             Ok(Err(status)) if status.code() == Code::NotFound => Err(gone(format!("says: {}", status.message()))),
             Ok(Err(status)) => Err(RelayError::Failed(status)),
             Err(_) => {
-                let (relay, seconds) = (&record.relay, (ARRIVAL + MARGIN).as_secs());
+                let relay = &record.relay;
+                let seconds = (ARRIVAL + MARGIN).as_secs();
                 let text = format!(
                     "the API server at {relay}, which holds the session of node {node}, has not answered in {seconds} s"
                 );

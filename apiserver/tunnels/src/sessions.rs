@@ -46,7 +46,8 @@ impl Identity {
     #[must_use]
     pub fn summary(&self, nodes: Vec<String>) -> ReplicaSummary {
         let Identity { address, relay, key, secure, second, flags, .. } = self.clone();
-        let (knows_additions, knows_encryption) = (true, true);
+        let knows_additions = true;
+        let knows_encryption = true;
         ReplicaSummary {
             address,
             nodes,
@@ -66,7 +67,8 @@ impl Identity {
     #[must_use]
     pub fn new(address: String, relay: String) -> Identity {
         let random = || uuid::Uuid::new_v4().to_string();
-        let (secure, second) = (String::new(), String::new());
+        let secure = String::new();
+        let second = String::new();
         Identity { id: random(), address, relay, key: random(), secure, second, flags: Vec::new() }
     }
 }

@@ -60,7 +60,9 @@ fn report(
     (namespace, name, uid): (&str, &str, &str),
     (severity, reason, message): (&str, &str, String),
 ) -> EventReport {
-    let (namespace, pod, uid) = (namespace.to_owned(), name.to_owned(), uid.to_owned());
+    let namespace = namespace.to_owned();
+    let pod = name.to_owned();
+    let uid = uid.to_owned();
     let (r#type, reason) = (severity.to_owned(), reason.to_owned());
     EventReport { namespace, pod, uid, r#type, reason, message, ..EventReport::default() }
 }

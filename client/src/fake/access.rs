@@ -48,7 +48,8 @@ impl Shared {
         let request = request.into_inner();
         let mut state = self.call("logs")?;
         let key = format!("{}/{}/{}", request.namespace, request.pod, request.container);
-        let (log, missed_lines) = (state.logs.get(&key).cloned(), state.missed_lines);
+        let log = state.logs.get(&key).cloned();
+        let missed_lines = state.missed_lines;
         let follow = request.follow;
         state.log_requests.push(request);
         let log = log.ok_or_else(|| Status::not_found(format!("no log of {key}")))?;
@@ -223,7 +224,8 @@ impl Shared {
         else {
             return Err(Status::invalid_argument("the first message must be start"));
         };
-        let (mut file, mut complete) = (Vec::new(), false);
+        let mut file = Vec::new();
+        let mut complete = false;
         while let Some(message) = input.message().await? {
             match message.message {
                 Some(image_load_request::Message::Data(data)) => file.extend_from_slice(&data),

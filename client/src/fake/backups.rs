@@ -150,7 +150,8 @@ impl FakeCare {
         let VerifyBackupsRequest { repository, percent } = request.into_inner();
         let namespace = repository.unwrap_or_default().namespace;
         let state = self.0.call("verify")?;
-        let (backups, stored_bytes) = (state.backups.list(&namespace)?, state.backups.used_bytes(&namespace));
+        let backups = state.backups.list(&namespace)?;
+        let stored_bytes = state.backups.used_bytes(&namespace);
         let read_bytes = stored_bytes * u64::from(percent) / 100;
         Ok(Response::new(VerifiedBackups { read_bytes, stored_bytes, damaged_files: 0, backups }))
     }

@@ -321,7 +321,8 @@ impl State {
         self.revision += 1;
         let key = (kind, object.key());
         let before = self.objects.get(&key).cloned();
-        let (revision, uid) = (self.revision, before.as_ref().map(|before| before.meta().uid.clone()));
+        let revision = self.revision;
+        let uid = before.as_ref().map(|before| before.meta().uid.clone());
         if let Some(meta) = object.meta_mut() {
             meta.resource_version = revision.to_string();
             meta.creation_timestamp.get_or_insert_with(|| Time::from(minipod_clock::now()));

@@ -138,7 +138,8 @@ fn merge(target: &mut serde_json::Value, patch: serde_json::Value) {
 
 impl Shared {
     fn write(&self, mut state: std::sync::MutexGuard<'_, State>, object: Object) -> Answer<Object> {
-        let (kind, key) = (object.kind_of(), object.key());
+        let kind = object.kind_of();
+        let key = object.key();
         state.put(object);
         let stored = kind.map(|kind| find(&state, kind, &key)).transpose()?.unwrap_or_default();
         drop(state);
@@ -190,7 +191,8 @@ impl Shared {
                     CreateResult { namespace, name, uid, resource_version, ..CreateResult::default() }
                 }
                 Err(status) => {
-                    let (code, message) = (status.code().into(), status.message().to_owned());
+                    let code = status.code().into();
+                    let message = status.message().to_owned();
                     CreateResult { code, message, ..CreateResult::default() }
                 }
             });
@@ -299,7 +301,8 @@ impl Shared {
     async fn delete(&self, request: Request<DeleteRequest>) -> Answer<DeleteResponse> {
         let request = request.into_inner();
         let mut state = self.call("delete")?;
-        let (kind, key) = (kind_of(&request.kind)?, key_of(&request.namespace, &request.name));
+        let kind = kind_of(&request.kind)?;
+        let key = key_of(&request.namespace, &request.name);
         let old = find(&state, kind, &key)?;
         compare_revision(&request.resource_version, &old)?;
         if !request.uid.is_empty() && request.uid != old.meta().uid {
@@ -362,7 +365,8 @@ impl Shared {
             (if request.revision == 0 { state.revision } else { request.revision }, state.epoch, first)
         };
         let (sender, receiver) = mpsc::channel(WATCHER_QUEUE);
-        let (shared, mut changed) = (self.clone(), self.changed.subscribe());
+        let shared = self.clone();
+        let mut changed = self.changed.subscribe();
         tokio::spawn(async move {
             for event in first {
                 if sender.send(Ok(event)).await.is_err() {

@@ -99,7 +99,8 @@ impl Builder<'_> {
         let is_needed = REQUIRED.split_whitespace().any(|needed| needed == path);
         // In Go, such a field is a pointer: 0, false or the empty string differs from its absence.
         let is_pointer = facts.keeps_zero && !["0", "false", "\"\""].contains(&facts.default) && !is_needed;
-        let (shape, value) = (field.shape, field.value.as_str());
+        let shape = field.shape;
+        let value = field.value.as_str();
         let message = name_in_facts(value);
         let (single, is_optional) = match last_part(value) {
             "string" if let Some(name) = self.add_enum(&path, facts)? => (name.to_owned(), false),

@@ -57,9 +57,11 @@ fn print_struct(code: &mut String, name: &str, definition: &Struct) -> fmt::Resu
 }
 
 fn print_value(code: &mut String, name: &str, members: &[Member]) -> fmt::Result {
-    let (mut reads, mut writes) = (String::new(), String::new());
+    let mut reads = String::new();
+    let mut writes = String::new();
     for member in members {
-        let (field, name) = (identifier(&member.name), &member.name);
+        let field = identifier(&member.name);
+        let name = &member.name;
         let read = if member.is_needed { "take_required" } else { "take" };
         let write = if member.keeps_zero { "put" } else { "put_unless_empty" };
         writeln!(reads, "        reader.{read}({name:?}, &mut self.{field});")?;

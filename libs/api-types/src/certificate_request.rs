@@ -12,7 +12,8 @@ impl ParsedContent<CertificateSigningRequest> {
     /// wrong type has no approval.
     #[must_use]
     pub fn awaits_built_in_signer(&self) -> bool {
-        let (signer, status) = (self.value.spec.signer_name.as_str(), &self.value.status);
+        let signer = self.value.spec.signer_name.as_str();
+        let status = &self.value.status;
         self.faults.is_empty()
             && (signer == CLIENT_SIGNER || KUBELET_SIGNERS.contains(&signer))
             && status.certificate.is_empty()

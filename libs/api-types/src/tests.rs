@@ -60,7 +60,8 @@ fn replicas_are_never_guessed() {
 fn a_shared_object_is_parsed_once_and_only_as_its_own_kind() {
     let shared = SharedObject::from(Object::from(Service::default().to_document(ObjectMeta::default())));
     assert!(shared.content::<Ingress>().is_none());
-    let (first, copy) = (shared.content::<Service>().expect("a Service"), shared.clone());
+    let first = shared.content::<Service>().expect("a Service");
+    let copy = shared.clone();
     assert!(std::ptr::eq(first, copy.content().expect("a Service")));
     assert!(shared.content::<Ingress>().is_none());
 }

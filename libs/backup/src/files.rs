@@ -165,7 +165,8 @@ impl Files {
     }
 
     pub(crate) fn write_pack(&self, blobs: Vec<Sealed>) -> Result<Listing, Error> {
-        let (mut slots, mut parts) = (Vec::new(), Vec::new());
+        let mut slots = Vec::new();
+        let mut parts = Vec::new();
         let mut offset = 0;
         for Sealed { key: Key(id, kind), bytes, uncompressed_length } in blobs {
             slots.push(Slot { id, kind, offset, length: bytes.len() as u32, uncompressed_length });

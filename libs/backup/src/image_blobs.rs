@@ -108,7 +108,8 @@ fn newest_files(
 
 /// The blobs in the top directory of a snapshot, each with its digest.
 fn files_in(chunks: &dyn Blobs, top: Id) -> Result<Vec<(String, Node)>, Error> {
-    let (mut nodes, mut files) = (chunks.nodes(top)?, Vec::new());
+    let mut nodes = chunks.nodes(top)?;
+    let mut files = Vec::new();
     while let Some(node) = nodes.next::<Node>()? {
         if let Some(digits) = String::from_utf8_lossy(&node.name()).strip_prefix(FILE_PREFIX) {
             files.push((format!("{DIGEST_PREFIX}{digits}"), node));

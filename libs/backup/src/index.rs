@@ -127,7 +127,8 @@ impl Listings {
         let mut by_file = self.places_by_file();
         let mut pending: Vec<_> = self.stale.iter().map(|id| (*id, by_file.remove(id).unwrap_or_default())).collect();
         pending.sort_by_key(|(_, places)| std::cmp::Reverse(places.len()));
-        let (mut replaced, mut batch) = (Vec::new(), Vec::new());
+        let mut replaced = Vec::new();
+        let mut batch = Vec::new();
         while let Some((id, places)) = pending.pop() {
             replaced.push(id);
             batch.extend(places);

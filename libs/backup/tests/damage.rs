@@ -50,7 +50,8 @@ fn a_verify_finds_a_wrong_bit_in_its_part_and_only_that_blob_is_stored_again() {
         flip(&pack, place);
         let mut others = all_parts();
         let part = others.remove(usize::from_str_radix(&pack.file_name().unwrap().to_str().unwrap()[..2], 16).unwrap());
-        let (rest, own) = (fixture.repository.verify(&others).unwrap(), fixture.repository.verify(&[part]).unwrap());
+        let rest = fixture.repository.verify(&others).unwrap();
+        let own = fixture.repository.verify(&[part]).unwrap();
         assert_eq!((rest.damaged_files, own.damaged_files, rest.read_bytes + own.read_bytes), (0, 1, own.stored_bytes));
         fixture.repository.mend().unwrap();
         assert_eq!(fixture.damaged(), damaged);
@@ -118,7 +119,8 @@ fn files_may_leave_and_come_back_in_any_order_between_prunes() {
     for _ in 0..10 {
         random.shuffle(&mut order);
         for number in order {
-            let (file, away) = (&files[number], fixture.path(&number.to_string()));
+            let file = &files[number];
+            let away = fixture.path(&number.to_string());
             fs::rename(file, &away).or_else(|_| fs::rename(&away, file)).unwrap();
             fixture.repository.prune().unwrap();
             assert_eq!(fixture.damaged().is_empty(), files.iter().all(|file| file.exists()), "{order:?}");

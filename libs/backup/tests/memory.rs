@@ -36,7 +36,8 @@ pub fn size(files: &Files) -> usize {
 impl Memory {
     pub fn with_fixture() -> (Arc<Memory>, Fixture) {
         // Each restore syncs its file system, which takes no time there.
-        let (memory, mut fixture) = (Arc::new(Memory::default()), Fixture::inside("/dev/shm".as_ref()));
+        let memory = Arc::new(Memory::default());
+        let mut fixture = Fixture::inside("/dev/shm".as_ref());
         fixture.repository = Repository::open_or_create(memory.clone(), PASSWORD).unwrap();
         (memory, fixture)
     }
@@ -54,7 +55,8 @@ impl Memory {
     }
 
     fn put(&self, name: &str, content: Vec<Bytes>, spared_bytes: usize) -> io::Result<()> {
-        let (state, content) = (&mut *self.state(), content.concat());
+        let state = &mut *self.state();
+        let content = content.concat();
         if state.capacity_bytes.is_some_and(|capacity| size(&state.files) + content.len() + spared_bytes > capacity) {
             return Err(ErrorKind::StorageFull.into());
         }

@@ -51,9 +51,11 @@ fn restic_checks_and_restores_a_backup_also_after_a_prune() {
 #[test]
 fn a_blob_of_an_image_is_read_once_and_outlives_its_first_backup() {
     let fixture = Fixture::new();
-    let (repository, layer) = (&fixture.repository, noise(3, 700_000));
+    let repository = &fixture.repository;
+    let layer = noise(3, 700_000);
     let digits = hex::encode(ring::digest::digest(&ring::digest::SHA256, &layer));
-    let (digest, wrong) = (format!("sha256:{digits}"), format!("sha256:{}", "0".repeat(64)));
+    let digest = format!("sha256:{digits}");
+    let wrong = format!("sha256:{}", "0".repeat(64));
     let digests = BTreeSet::from([digest.clone(), wrong.clone()]);
     let sources: [(&str, OpenBlob, &str); 2] = [
         ("first", &|_| Ok(Box::new(Cursor::new(layer.clone()))), "has arrived damaged"),
@@ -68,7 +70,8 @@ fn a_blob_of_an_image_is_read_once_and_outlives_its_first_backup() {
     }
     repository.forget(&["first".into()]).unwrap();
     repository.prune().unwrap();
-    let (found, mut read) = (repository.find_blobs(&digests).unwrap(), Vec::new());
+    let found = repository.find_blobs(&digests).unwrap();
+    let mut read = Vec::new();
     found.copy(&digest, &mut read).unwrap();
     assert!(found.copy(&wrong, &mut read).unwrap_err().to_string().starts_with("no backup has"));
     fixture.restic(&["check", "--read-data"]);

@@ -56,7 +56,8 @@ impl Server {
                 stream.get_mut().write_all(&[head.as_bytes(), &body].concat()).unwrap();
             }
         });
-        let (access_key, secret_key) = ("id".into(), "secret".into());
+        let access_key = "id".into();
+        let secret_key = "secret".into();
         S3 { endpoint, bucket: "bucket".into(), prefix: "/a/b/".into(), access_key, secret_key, ..S3::default() }
     }
 

@@ -70,7 +70,8 @@ fn each_pass_can_be_stopped() {
     let fixture = Fixture::new();
     let tree = fixture.tree("backup");
     let draft = || fixture.repository.save_tree(&tree, None, Arc::default());
-    let (waiting, instant) = (draft().unwrap(), draft().unwrap().capture(later()).unwrap());
+    let waiting = draft().unwrap();
+    let instant = draft().unwrap().capture(later()).unwrap();
     tree.stop.store(true, Ordering::Relaxed);
     let last = fixture.repository.save_instant(instant, Arc::default());
     for error in [draft().err(), waiting.capture(later()).err(), last.err()].map(Option::unwrap) {

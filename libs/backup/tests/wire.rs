@@ -223,7 +223,8 @@ fn damaged_messages_cause_no_panic_and_no_change() {
     let requests =
         [request(1, "data", b""), request(2, "config", &range), request(3, "config", b"x"), request(4, "config", b"")];
     let answer = [vec![0], field(&[&3u64.to_be_bytes()[..], &field(b"name")].concat())].concat();
-    let (mut served, mut listed) = (0, 0);
+    let mut served = 0;
+    let mut listed = 0;
     for seed in 0..3000 {
         let mut random = fastrand::Rng::with_seed(seed);
         served += u32::from(serve(&*storage, &damage(&mut random, requests.concat())[..], io::sink()).is_ok());

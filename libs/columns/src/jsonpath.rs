@@ -194,7 +194,8 @@ impl Step {
             }
             Step::All => children(value),
             Step::Descendants => {
-                let (mut found, mut next) = (Vec::new(), vec![value]);
+                let mut found = Vec::new();
+                let mut next = vec![value];
                 while let Some(value) = next.pop() {
                     found.push(value);
                     next.extend(children(value).into_iter().rev());
@@ -225,7 +226,8 @@ fn from_end(place: i64, length: usize) -> Option<usize> {
 
 fn is_true(one: &Value, left: &Operand, relation: Option<&(Relation, Operand)>) -> bool {
     let Some((relation, right)) = relation else { return !left.of(one).is_empty() };
-    let (left, right) = (left.of(one), right.of(one));
+    let left = left.of(one);
+    let right = right.of(one);
     let (Some(left), Some(right)) = (left.first(), right.first()) else { return false };
     let order = match (left, right) {
         (Value::Number(left), Value::Number(right)) => left.as_f64().partial_cmp(&right.as_f64()),
@@ -290,7 +292,8 @@ impl Reader<'_> {
         if self.depth > MAX_DEPTH {
             return Err(format!("more than {MAX_DEPTH} filters in each other"));
         }
-        let (before, mut steps) = (self.text, Vec::new());
+        let before = self.text;
+        let mut steps = Vec::new();
         // `$` and `@` both mean the value to which the path is applied.
         let _ = self.take("$") || self.take("@");
         loop {

@@ -164,8 +164,10 @@ pub fn row(object: &Object, columns: Columns<'_>, now: Time) -> Vec<String> {
         }
         Some(object::Kind::PodDisruptionBudget(budget)) => {
             let amount = |amount: &Option<IntOrString>| amount.as_ref().map_or("N/A".to_owned(), ToString::to_string);
-            let (spec, status) = (budget.spec(), budget.status.clone().unwrap_or_default());
-            let (least, most) = (amount(&spec.min_available), amount(&spec.max_unavailable));
+            let spec = budget.spec();
+            let status = budget.status.clone().unwrap_or_default();
+            let least = amount(&spec.min_available);
+            let most = amount(&spec.max_unavailable);
             cells.extend([name, least, most, status.disruptions_allowed.to_string(), old]);
             let counts = [status.current_healthy, status.desired_healthy, status.expected_pods];
             counts.iter().map(ToString::to_string).chain([budget_selector(budget)]).collect()
@@ -320,7 +322,9 @@ fn or_none(text: &str) -> String {
 /// Formats bytes in powers of 1024, with one digit after the point.
 #[must_use]
 pub fn size(bytes: u64) -> String {
-    let (mut whole, mut rest, mut unit) = (bytes, 0, 0);
+    let mut whole = bytes;
+    let mut rest = 0;
+    let mut unit = 0;
     let units = ["B", "KiB", "MiB", "GiB", "TiB"];
     while whole >= 1024 && unit + 1 < units.len() {
         (rest, whole) = (whole % 1024, whole / 1024);

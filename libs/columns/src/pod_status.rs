@@ -38,7 +38,8 @@ impl Summary {
 /// Computes the columns of a pod.
 #[must_use]
 pub fn summary(pod: &Pod) -> Summary {
-    let (spec, status) = (pod.spec(), pod.status());
+    let spec = pod.spec();
+    let status = pod.status();
     let sidecars = spec.init_containers.iter().filter(|container| container.is_sidecar()).count();
     let mut summary = Summary {
         ready: 0,
@@ -275,7 +276,8 @@ mod tests {
     }
 
     fn pod(text: &str) -> Pod {
-        let (mut spec, mut status) = (PodSpec::default(), PodStatus::default());
+        let mut spec = PodSpec::default();
+        let mut status = PodStatus::default();
         let mut pod = Pod::default();
         let condition = |kind: &str, status: &str, reason: &str| PodCondition {
             r#type: kind.into(),

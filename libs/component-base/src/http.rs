@@ -65,7 +65,8 @@ pub async fn serve_checks(
                 accepted = listener.accept() => accepted,
                 () = shutdown.asked() => return,
             };
-            let (metrics, checks) = (Arc::clone(&metrics), checks.clone());
+            let metrics = Arc::clone(&metrics);
+            let checks = checks.clone();
             match connection {
                 Ok((connection, _)) => drop(tokio::spawn(async move {
                     // A client that disconnects or is too slow gets no answer. That is not an error of the daemon, so
@@ -101,7 +102,8 @@ async fn serve_connection(mut connection: TcpStream, metrics: &Registry, checks:
 /// The status line and body for a request's head.
 fn answer(head: &str, metrics: &Registry, checks: &Checks) -> (&'static str, String) {
     let mut words = head.lines().next().unwrap_or_default().split(' ');
-    let (method, target) = (words.next().unwrap_or_default(), words.next().unwrap_or_default());
+    let method = words.next().unwrap_or_default();
+    let target = words.next().unwrap_or_default();
     if method != "GET" {
         return ("405 Method Not Allowed", "only GET is served here\n".to_owned());
     }

@@ -344,7 +344,8 @@ mod tests {
         if let Some((pem, key)) = identity {
             let tls = ServerTlsConfig::new().identity(Identity::from_pem(pem, key));
             server = server.tls_config(tls.client_ca_root(Certificate::from_pem(pem))).expect("a certificate");
-            let (pem_file, key_file) = (dir.path().join("own.pem"), dir.path().join("own.key"));
+            let pem_file = dir.path().join("own.pem");
+            let key_file = dir.path().join("own.key");
             std::fs::write(&pem_file, pem).and_then(|()| std::fs::write(&key_file, key)).expect("written");
             (collector.authority, collector.login) = (Some(pem_file.clone()), Some((pem_file, key_file)));
         }
@@ -375,7 +376,8 @@ mod tests {
     #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
     async fn spans_reach_a_collector_with_tls() {
         let generated = rcgen::generate_simple_self_signed(["127.0.0.1".to_owned()]).expect("a certificate");
-        let (pem, key) = (generated.cert.pem(), generated.signing_key.serialize_pem());
+        let pem = generated.cert.pem();
+        let key = generated.signing_key.serialize_pem();
         // An address without a scheme means TLS, as in the OpenTelemetry specification.
         for scheme in ["https://", ""] {
             assert_span_arrives(scheme, Some((&pem, &key))).await;
@@ -428,7 +430,8 @@ mod tests {
     #[tokio::test]
     async fn a_wrong_collector_or_format_is_said() {
         let exporter_for = |endpoint: &str, authority: Option<&str>| {
-            let (endpoint, authority) = (endpoint.to_owned(), authority.map(PathBuf::from));
+            let endpoint = endpoint.to_owned();
+            let authority = authority.map(PathBuf::from);
             exporter(Collector { endpoint, authority, ..Collector::default() }, None)
         };
         let error = exporter_for("not a url", None).expect_err("refused").to_string();

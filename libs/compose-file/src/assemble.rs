@@ -79,7 +79,8 @@ impl<'a> TreeAssembler<'a> {
         directory: &Path,
         variables: ProjectVariables,
     ) -> Option<YamlNode> {
-        let (loading, variables) = (self.loading, Rc::new(variables));
+        let loading = self.loading;
+        let variables = Rc::new(variables);
         let place = loading.place_of(&texts.first()?.path);
         let origin = Rc::new(FileOrigin { place, directory: directory.to_owned(), variables: variables.clone() });
         let mut tree = YamlNode::new(&origin, 0, YamlValue::Map(YamlMap::new()));
@@ -230,7 +231,8 @@ impl<'a> ServiceExtender<'a> {
     fn extend(&mut self, path: &Path, name: &str) {
         let extends = self.service(path, name).and_then(|service| service.map_mut()?.remove("extends"));
         let Some(extends) = extends.filter(|extends| !extends.is_null()) else { return };
-        let (loading, owner) = (self.loading, KeyOwner::new(self.loading, &[]));
+        let loading = self.loading;
+        let owner = KeyOwner::new(self.loading, &[]);
         self.waiting.push((path.to_owned(), name.to_owned()));
         let base = self.base(path, &owner.reader(&extends, &format!("services.{name}.extends")));
         self.waiting.pop();

@@ -23,7 +23,8 @@ pub(crate) fn strict_yaml<'t>(loading: &Loading, place: &FilePlace, text: &'t st
         if loading.charge(place, 0, mended.len() + insertions.len() * indent.len()).is_none() {
             break;
         }
-        let (mut next, mut copied) = (String::new(), 0);
+        let mut next = String::new();
+        let mut copied = 0;
         for (position, addition) in insertions {
             next.extend([&mended[copied..position], addition]);
             copied = position;

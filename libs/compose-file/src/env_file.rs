@@ -20,7 +20,8 @@ pub(crate) struct EnvFile<'a> {
 impl EnvFile<'_> {
     /// Adds the entries of a text in Docker Compose's format, which has quotes, comments and variables.
     pub fn read(&self, text: &str, values: &mut EnvValues) {
-        let (mut rest, mut line) = (text, 1);
+        let mut rest = text;
+        let mut line = 1;
         while !self.loading.is_exhausted() {
             let entry = rest.trim_start();
             line += rest[..rest.len() - entry.len()].matches('\n').count();
@@ -117,7 +118,8 @@ fn line_end(text: &str) -> (&str, &str) {
 
 /// Splits a text at the first quote without a backslash. The other quotes lose their backslashes.
 fn until_quote(text: &str, quote: char) -> Option<(String, &str)> {
-    let (mut inside, mut letters) = (String::new(), text.chars());
+    let mut inside = String::new();
+    let mut letters = text.chars();
     loop {
         match letters.next()? {
             '\\' => match letters.next()? {

@@ -131,7 +131,8 @@ fn read_texts(loading: &Loading, found: &ProjectFiles) -> Option<Vec<ComposeText
 /// The files can use the name as a variable, so they are read once for the name alone.
 fn name_of_files(loading: &Loading, texts: &[ComposeText], found: &ProjectFiles) -> Option<String> {
     let variables = Rc::new(found.variables.clone());
-    let (mut name, mut is_complete) = (None, true);
+    let mut name = None;
+    let mut is_complete = true;
     loading.without_charge(|| {
         for text in texts {
             let documents = text.documents(loading, &found.directory, &variables);

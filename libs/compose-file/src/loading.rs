@@ -145,7 +145,8 @@ impl<'a> Loading<'a> {
         if self.is_exhausted() {
             return Ok(None);
         }
-        let (bytes, place) = (self.inputs.read(path)?, self.place_of(path));
+        let bytes = self.inputs.read(path)?;
+        let place = self.place_of(path);
         if bytes.len() > MAX_FILE_BYTES {
             self.error(&place, "", format!("the file is larger than {} MiB", MAX_FILE_BYTES >> 20));
         }
@@ -165,9 +166,11 @@ impl<'a> Loading<'a> {
 
     /// The result with the warnings, or all errors. A variable without a value gets one warning.
     pub fn finish<T>(self, result: Option<T>) -> Result<(T, Vec<ComposeProblem>), ComposeProblems> {
-        let (errors, unset) = (self.errors.into_inner(), self.unset.into_inner());
+        let errors = self.errors.into_inner();
+        let unset = self.unset.into_inner();
         if let Some(result) = result.filter(|_| errors.is_empty()) {
-            let (mut warnings, mut seen) = (self.warnings.into_inner(), BTreeSet::new());
+            let mut warnings = self.warnings.into_inner();
+            let mut seen = BTreeSet::new();
             warnings.extend(unset.into_iter().filter(|warning| seen.insert(warning.message.clone())));
             return Ok((result, warnings.into_iter().collect()));
         }

@@ -136,7 +136,8 @@ impl<'a> YamlReader<'a> {
 
     /// A map's own keys have priority over merged ones, and an earlier merged map has priority over a later one.
     fn map(&mut self, depth: usize) -> Option<YamlMap> {
-        let (mut map, mut merged) = (YamlMap::new(), Vec::new());
+        let mut map = YamlMap::new();
+        let mut merged = Vec::new();
         loop {
             let (key, is_plain, line) = match self.next()? {
                 (Event::MappingEnd, _) => break,

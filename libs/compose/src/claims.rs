@@ -37,7 +37,9 @@ pub(crate) fn add(draft: &mut ProjectDraft, name: &str, (place, key): (&FilePlac
     if let Some(class) = own.class.as_deref().or(defaults.class.as_deref()) {
         spec["storageClassName"] = class.into();
     }
-    let (kind, name, place) = (Kind::PersistentVolumeClaim, name.to_owned(), place.clone());
+    let kind = Kind::PersistentVolumeClaim;
+    let name = name.to_owned();
+    let place = place.clone();
     draft.add(DraftObject { kind, name, key, place, owner: None, fields: json!({"spec": spec}) }, &[]);
 }
 
@@ -93,7 +95,8 @@ pub(crate) fn keep_together(draft: &mut ProjectDraft, groups: &[ServiceGroup], p
     let mut by_use: Vec<String> = users.keys().cloned().collect();
     by_use.sort_by_key(|claim| std::cmp::Reverse(users[claim].len()));
     for common in by_use {
-        let (mut linked, mut pending) = (BTreeSet::new(), vec![common.clone()]);
+        let mut linked = BTreeSet::new();
+        let mut pending = vec![common.clone()];
         while let Some(claim) = pending.pop() {
             for position in users.remove(&claim).unwrap_or_default() {
                 if linked.insert(position) {
@@ -103,7 +106,8 @@ pub(crate) fn keep_together(draft: &mut ProjectDraft, groups: &[ServiceGroup], p
         }
         let node = linked.iter().find_map(|position| pods[*position].spec.node_selector.get(NODE_LABEL).cloned());
         for position in linked {
-            let (pod, leader) = (&mut pods[position], groups[position].leader());
+            let pod = &mut pods[position];
+            let leader = groups[position].leader();
             pod.add_volume(volume_of(&common));
             if let Some(node) = &node
                 && pod.spec.node_selector.entry(NODE_LABEL.to_owned()).or_insert_with(|| node.clone()) != node

@@ -32,7 +32,9 @@ pub(crate) struct ProjectDraft<'a> {
 impl ProjectDraft<'_> {
     /// Adds an object that only this service has.
     pub fn add_own(&mut self, member: &PodMember, kind: Kind, name: &str, at: (&FilePlace, &str), fields: Value) {
-        let (place, key, owner) = (at.0.clone(), member.key(at.1), Some(member.id.clone()));
+        let place = at.0.clone();
+        let key = member.key(at.1);
+        let owner = Some(member.id.clone());
         self.add(DraftObject { kind, name: name.to_owned(), key, place, owner, fields }, &[member.name]);
     }
 

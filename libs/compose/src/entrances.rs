@@ -65,8 +65,11 @@ impl<'a> ProjectEntrances<'a> {
             draft.findings.refuse(&port.place, member.key("ports"), message);
             return None;
         }
-        let (fixed_name, any_name) = (label_of(&[&member.id, "published"]), label_of(&[&member.id, "node-ports"]));
-        let (mut fixed, mut any, mut open) = (Vec::new(), Vec::new(), BTreeSet::new());
+        let fixed_name = label_of(&[&member.id, "published"]);
+        let any_name = label_of(&[&member.id, "node-ports"]);
+        let mut fixed = Vec::new();
+        let mut any = Vec::new();
+        let mut open = BTreeSet::new();
         let mut without_number = BTreeSet::new();
         for written in &member.service.ports {
             let PortMapping { target, protocol, .. } = written.value;
@@ -108,8 +111,11 @@ impl<'a> ProjectEntrances<'a> {
         member: &PodMember<'a>,
         written: &Written<PortMapping>,
     ) -> Option<Option<u16>> {
-        let (mapping, place, key) = (&written.value, &written.place, member.key("ports"));
-        let (target, protocol) = (mapping.target, mapping.protocol);
+        let mapping = &written.value;
+        let place = &written.place;
+        let key = member.key("ports");
+        let target = mapping.target;
+        let protocol = mapping.protocol;
         let range = mapping.published.clone().filter(|range| *range.start() > 0);
         match mapping.host_ip.map(|address| address.to_canonical()) {
             Some(address) if address.is_loopback() => {
@@ -189,7 +195,8 @@ impl<'a> ProjectEntrances<'a> {
         let path = extension.path.as_deref().unwrap_or("/");
         let service = json!({"name": backend, "port": {"number": port}});
         let paths = json!([{"path": path, "pathType": "Prefix", "backend": {"service": service}}]);
-        let (mut rules, mut with_tls) = (Vec::new(), Vec::new());
+        let mut rules = Vec::new();
+        let mut with_tls = Vec::new();
         for Written { value: host, place, .. } in &extension.hosts {
             if let Some(other) = self.routes.insert((host.clone(), path.to_owned()), member.name) {
                 draft.findings.refuse(

@@ -180,7 +180,8 @@ impl VolumeExtension {
 impl ProjectExtension {
     pub fn read(section: Option<&LooseEntry>, findings: &mut ComposeFindings) -> Self {
         let reader = SectionReader::open(section, "x-minipod".to_owned(), &["backup", "volumes"], findings);
-        let (backup, volumes) = (reader.entry("backup").cloned(), reader.entry("volumes").cloned());
+        let backup = reader.entry("backup").cloned();
+        let volumes = reader.entry("volumes").cloned();
         Self {
             backup: backup.map(|backup| (backup.place.clone(), backup_plan(&backup, findings))),
             volumes: VolumeExtension::read(volumes.as_ref(), "x-minipod.volumes".to_owned(), findings),

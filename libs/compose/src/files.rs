@@ -62,8 +62,10 @@ impl SmallFile {
 
     /// All files below a directory. `None` if they do not fit into one object.
     pub fn read_tree(files: &dyn LocalFiles, top: &Path) -> io::Result<Option<Vec<Self>>> {
-        let (mut found, mut pending) = (Vec::new(), files.list(top)?);
-        let (mut entries, mut total_bytes) = (pending.len(), 0_u64);
+        let mut found = Vec::new();
+        let mut pending = files.list(top)?;
+        let mut entries = pending.len();
+        let mut total_bytes = 0_u64;
         while let Some(path) = pending.pop() {
             let relative = path.strip_prefix(top).ok().and_then(Path::to_str).filter(|path| !path.starts_with(".."));
             let Some(relative) = relative.filter(|_| entries <= MAX_ENTRIES) else { return Ok(None) };

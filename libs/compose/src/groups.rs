@@ -105,7 +105,8 @@ fn is_one_off(member: &PodMember, awaited: &AwaitedNames) -> bool {
 
 fn check_members(members: &[PodMember], awaited: &AwaitedNames, findings: &mut ComposeFindings) {
     for (position, member) in members.iter().enumerate() {
-        let (service, extension) = (member.service, &member.extension);
+        let service = member.service;
+        let extension = &member.extension;
         let must_end = awaited.to_complete.contains(member.name);
         if must_end && extension.one_off == Some(false) {
             let message = "is false, but another service waits for the end of this one: remove one of the two";

@@ -74,7 +74,9 @@ fn with_inherited<'a>(
     project: &'a ComposeProject,
     name: &'a str,
 ) -> BTreeMap<&'a str, (&'a str, Written<ServiceMount>)> {
-    let (mut mounts, mut seen, mut pending) = (BTreeMap::new(), BTreeSet::new(), vec![(name, false)]);
+    let mut mounts = BTreeMap::new();
+    let mut seen = BTreeSet::new();
+    let mut pending = vec![(name, false)];
     while let Some((owner, is_read_only)) = pending.pop() {
         let Some(service) = project.services.get(owner).filter(|_| seen.insert(owner)) else { continue };
         for mount in &service.mounts {
@@ -109,7 +111,8 @@ fn of_node(name: String, path: &str) -> Volume {
 
 impl MountTranslator<'_, '_> {
     pub fn mount_all(&mut self) {
-        let (member, service) = (self.member, self.member.service);
+        let member = self.member;
+        let service = self.member.service;
         for source in service.volumes_from.iter().filter(|source| source.value.starts_with("container:")) {
             self.draft.findings.want(source, member.key("volumes_from"), "a service of this project");
         }
@@ -143,7 +146,8 @@ impl MountTranslator<'_, '_> {
     }
 
     fn attach(&mut self, volume: Volume, mount: &ServiceMount, sub_path: Option<&String>) {
-        let (mount_path, sub_path) = (mount.target.clone(), sub_path.cloned().unwrap_or_default());
+        let mount_path = mount.target.clone();
+        let sub_path = sub_path.cloned().unwrap_or_default();
         let mount = VolumeMount { mount_path, sub_path, read_only: mount.read_only, ..VolumeMount::default() };
         self.pod.mount(self.container, volume, mount);
     }

@@ -106,7 +106,8 @@ pub(crate) fn join(draft: &mut ProjectDraft, group: &ServiceGroup, open_rules: V
         let (label, peer) = membership(name, &network);
         let spec =
             json!({"podSelector": peer["podSelector"], "policyTypes": ["Ingress"], "ingress": [{"from": [peer]}]});
-        let (key, place) = (format!("networks.{name}"), network.place);
+        let key = format!("networks.{name}");
+        let place = network.place;
         let name = label_of(&["network", name]);
         let policy =
             DraftObject { kind: Kind::NetworkPolicy, name, key, place, owner: None, fields: json!({"spec": spec}) };

@@ -95,7 +95,8 @@ pub(crate) fn verdict(table: &[(&str, KeyVerdict)], key: &str) -> Option<KeyVerd
 
 /// `prefix` is the path of the key's owner, with a dot at its end.
 pub(crate) fn judge(table: &[(&str, KeyVerdict)], prefix: &str, untyped: &UntypedKey, findings: &mut ComposeFindings) {
-    let (place, key) = (&untyped.value.place, format!("{prefix}{}", untyped.key));
+    let place = &untyped.value.place;
+    let key = format!("{prefix}{}", untyped.key);
     match verdict(table, &untyped.key).unwrap_or(Refused("remove it")) {
         WithoutEffect(reason) => findings.without_effect(place, key, reason),
         Refused(advice) => findings.refuse(place, key, format!("is not supported: {advice}")),

@@ -30,10 +30,13 @@ pub(crate) fn of_group<'a>(
     around: &mut PodSurroundings<'a>,
     group: &ServiceGroup<'a>,
 ) -> PodDraft {
-    let (mut pod, leader, names) = (PodDraft::default(), group.leader(), group.names());
+    let mut pod = PodDraft::default();
+    let leader = group.leader();
+    let names = group.names();
     let mut open_rules = Vec::from_iter(around.entrances.publish(draft, leader));
     for member in &group.members {
-        let (service, findings) = (member.service, &mut draft.findings);
+        let service = member.service;
+        let findings = &mut draft.findings;
         pod.annotations.extend(service.annotations.iter().map(|(name, value)| (name.clone(), value.value.clone())));
         other_keys::of_service(member, &mut pod, findings);
         resources::select_nodes(member, &mut pod, findings);

@@ -50,7 +50,8 @@ pub fn translate(
     let mut findings = ComposeFindings::default();
     let extension = ProjectExtension::read(project.minipod.as_ref(), &mut findings);
     let groups = groups::in_order(project, &mut findings);
-    let (namespace, objects) = (object_name(&project.name), ComposeObjectSet::default());
+    let namespace = object_name(&project.name);
+    let objects = ComposeObjectSet::default();
     let mut draft = ProjectDraft { project, namespace, files, volume_defaults: extension.volumes, findings, objects };
     add_namespace(&mut draft);
     for untyped in &project.untyped {
@@ -68,7 +69,8 @@ pub fn translate(
     let mut pods: Vec<PodDraft> = groups.iter().map(|group| pod::of_group(&mut draft, &mut around, group)).collect();
     claims::keep_together(&mut draft, &groups, &mut pods);
     let hidden = service_names::add_all(&mut draft, &groups, &mut pods);
-    let (mut services, mut earlier) = (Vec::new(), BTreeMap::new());
+    let mut services = Vec::new();
+    let mut earlier = BTreeMap::new();
     for ((group, pod), is_hidden) in groups.iter().zip(pods).zip(hidden) {
         services.extend(add_workload(&mut draft, &mut around, (group, pod, is_hidden), &mut earlier));
     }
@@ -137,7 +139,8 @@ fn add_workload<'a>(
         services.iter().all(|service| service.build.is_some() || around.images.contains_key(&service.image));
     let fingerprint = workload::add(draft, group, pod, is_loaded);
     for member in &group.members {
-        let (fingerprint, has_check) = (fingerprint.clone(), health::own_check(member.service).is_some());
+        let fingerprint = fingerprint.clone();
+        let has_check = health::own_check(member.service).is_some();
         earlier.insert(member.name, EarlierService { fingerprint, is_one_off: group.is_one_off, has_check, is_hidden });
     }
     services

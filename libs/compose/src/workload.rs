@@ -91,7 +91,8 @@ fn job(draft: &mut ProjectDraft, member: &PodMember, fingerprint: &str) -> Value
 
 fn deployment(draft: &mut ProjectDraft, group: &ServiceGroup, pod: &PodDraft, is_loaded: bool) -> Value {
     let leader = group.leader();
-    let (service, deploy) = (leader.service, &leader.service.deploy);
+    let service = leader.service;
+    let deploy = &leader.service.deploy;
     for member in &group.members {
         let may_end = |rule: RestartRule| matches!(rule, RestartRule::No | RestartRule::OnFailure { .. });
         if let Some(restart) = member.service.restart.as_ref().filter(|restart| may_end(restart.value)) {

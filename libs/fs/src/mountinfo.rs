@@ -32,10 +32,12 @@ impl<'a> MountLine<'a> {
     pub fn parse(line: &'a [u8]) -> Option<Self> {
         let mut fields = line.split(|byte| *byte == b' ');
         let id = str::from_utf8(fields.next()?).ok()?.parse().ok()?;
-        let (root, point) = (fields.nth(2)?, fields.next()?);
+        let root = fields.nth(2)?;
+        let point = fields.next()?;
         let tags = fields.by_ref().take_while(|field| *field != b"-");
         let is_shared = tags.filter(|tag| tag.starts_with(b"shared:")).count() > 0;
-        let (file_system, options) = (fields.next()?, fields.nth(1)?);
+        let file_system = fields.next()?;
+        let options = fields.nth(1)?;
         Some(Self { id, is_shared, file_system, root, point, options })
     }
 
@@ -99,7 +101,8 @@ mod tests {
             let id = random.u64(..);
             let tags = ["", " master:2", " shared:1", " shared:1 master:2"][random.usize(..4)];
             let source = ["", "-", "shared:1", "/dev/sda"][random.usize(..4)];
-            let (head, tail) = (format!("{id} 1 0:1 "), format!(" rw,cpu{tags} - cgroup {source} rw,cpuset\n"));
+            let head = format!("{id} 1 0:1 ");
+            let tail = format!(" rw,cpu{tags} - cgroup {source} rw,cpuset\n");
             let line = [head.as_bytes(), &escaped_root, b" ", &escaped_point, tail.as_bytes()].concat();
             let mounts: Vec<MountLine> = parse(&line).collect();
             let [mount] = mounts[..] else { panic!("{}: {mounts:?}", line.escape_ascii()) };

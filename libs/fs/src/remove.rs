@@ -226,7 +226,8 @@ mod tests {
     #[test]
     fn links_are_removed_and_not_followed() {
         let dir = tempfile::tempdir().expect("tempdir");
-        let (top, outside) = (dir.path().join("top"), dir.path().join("outside"));
+        let top = dir.path().join("top");
+        let outside = dir.path().join("outside");
         std::fs::create_dir_all(top.join("a/b")).expect("make");
         std::fs::create_dir(&outside).expect("make");
         std::fs::write(outside.join("kept"), "x").expect("write");
@@ -245,7 +246,8 @@ mod tests {
     #[test]
     fn mount_points_go_and_mounted_files_stay() {
         let dir = tempfile::tempdir().expect("tempdir");
-        let (top, outside) = (dir.path().join("top"), dir.path().join("outside"));
+        let top = dir.path().join("top");
+        let outside = dir.path().join("outside");
         let deepest = top.join("d/".repeat(2 * MAX_DEPTH));
         for made in [&deepest, &top.join("twice"), &outside.join("inner")] {
             std::fs::create_dir_all(made).expect("make");

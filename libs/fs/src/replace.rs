@@ -110,7 +110,8 @@ mod tests {
     #[test]
     fn a_left_draft_gives_neither_its_content_nor_its_mode_to_a_private_file() {
         let dir = tempfile::tempdir().expect("tempdir");
-        let (path, draft) = (dir.path().join("key"), dir.path().join("key.new"));
+        let path = dir.path().join("key");
+        let draft = dir.path().join("key.new");
         for (readers, mode, group) in [(ReadableBy::Owner, 0o600, 0), (ReadableBy::Group(7), 0o640, 7)] {
             fs::write(&draft, "half of a longer text").expect("write");
             fs::set_permissions(&draft, Permissions::from_mode(0o666)).expect("chmod");
@@ -125,7 +126,8 @@ mod tests {
     #[test]
     fn the_open_file_takes_more_and_a_failure_leaves_it() {
         let dir = tempfile::tempdir().expect("tempdir");
-        let (path, draft) = (dir.path().join("log"), dir.path().join("log.new"));
+        let path = dir.path().join("log");
+        let draft = dir.path().join("log.new");
         let mut file = replace_and_keep_open(&path, &draft, b"a", ReadableBy::Umask, Fsync::Nothing).expect("replace");
         file.write_all(b"b").expect("append");
         fs::create_dir(&draft).expect("mkdir");
@@ -138,7 +140,8 @@ mod tests {
     #[test]
     fn the_newest_content_is_there_alone() {
         let dir = tempfile::tempdir().expect("tempdir");
-        let (path, spare) = (dir.path().join("state"), dir.path().join("state.spare"));
+        let path = dir.path().join("state");
+        let spare = dir.path().join("state.spare");
         for content in ["first", "a longer second", "3", ""] {
             replace_by_exchange(&path, &spare, content.as_bytes()).expect("replace");
             assert_eq!(std::fs::read_to_string(&path).expect("read"), content);

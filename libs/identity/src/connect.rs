@@ -106,7 +106,8 @@ impl Service<Uri> for Connector {
     }
 
     fn call(&mut self, uri: Uri) -> Self::Future {
-        let (config, server_name) = ((self.config)(), self.server_name.clone());
+        let config = (self.config)();
+        let server_name = self.server_name.clone();
         let proxy = self.proxy.clone();
         Box::pin(async move {
             let host = uri.host().unwrap_or_default().trim_matches(['[', ']']).to_owned();

@@ -142,7 +142,8 @@ mod tests {
 
     #[test]
     fn a_wrong_token_says_what_is_wrong() {
-        let (secret, digits) = ("abcdef.0123456789abcdef", "00".repeat(32));
+        let secret = "abcdef.0123456789abcdef";
+        let digits = "00".repeat(32);
         for (text, why) in [
             (String::new(), "after @"),
             (secret.to_owned(), "after @"),

@@ -27,7 +27,8 @@ pub struct MemberCertificates {
 /// When the key or the host is invalid.
 pub fn issue(cluster_key: &str, host: &str) -> Result<MemberCertificates, AuthorityError> {
     let authority = Authority::derived(cluster_key, AUTHORITY, SystemTime::UNIX_EPOCH)?;
-    let (name, hosts) = (host.to_owned(), vec![host.to_owned()]);
+    let name = host.to_owned();
+    let hosts = vec![host.to_owned()];
     let subject = Subject { name, group: String::new(), hosts, lifetime: MILLENNIUM };
     let own = authority.issue(&subject, SystemTime::UNIX_EPOCH)?;
     Ok(MemberCertificates { own, authority: authority.certificate().to_owned() })

@@ -63,7 +63,8 @@ fn messages_of(file: &FileDescriptorProto) -> Vec<Definition> {
         let mut fields = Vec::new();
         for (position, field) in (0..).zip(&message.field) {
             let (shape, value) = shape_and_value(message, field);
-            let (name, comment) = (field.name().to_owned(), comment(&[4, index, 2, position]));
+            let name = field.name().to_owned();
+            let comment = comment(&[4, index, 2, position]);
             fields.push(FieldDefinition { name, number: field.number(), shape, value: value.to_owned(), comment });
         }
         let name = format!("{}.{}", file.package(), message.name());

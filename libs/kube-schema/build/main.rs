@@ -19,7 +19,8 @@ fn main() -> Result<(), Failure> {
         facts::read_facts(line);
     }
     let out = PathBuf::from(env::var("OUT_DIR")?);
-    let (mut table, mut texts) = (String::new(), String::new());
+    let mut table = String::new();
+    let mut texts = String::new();
     for message in definitions::messages(&out)? {
         write_message(&message, &mut table, &mut texts)?;
     }

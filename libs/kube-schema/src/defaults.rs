@@ -251,7 +251,8 @@ mod tests {
         let mut document =
             Document::from_json(json!({"apiVersion": "apps/v1", "kind": "Deployment", "spec": spec})).expect("JSON");
         apply(&mut document);
-        let (once, spec) = (document.clone(), document.to_json()["spec"].take());
+        let once = document.clone();
+        let spec = document.to_json()["spec"].take();
         assert_eq!((&spec["replicas"], spec.get("paused")), (&json!(0), None));
         assert_eq!(spec["strategy"]["rollingUpdate"]["maxSurge"], "25%");
         let container = json!({

@@ -22,7 +22,8 @@ pub(crate) struct FieldFacts {
 /// # Panics
 /// When the line has an unknown word. The build script reads all lines, so such a word fails the build.
 pub(crate) fn read_facts(line: &'static str) -> ((&'static str, &'static str), FieldFacts) {
-    let (mut words, mut facts) = (line.split(' '), FieldFacts::default());
+    let mut words = line.split(' ');
+    let mut facts = FieldFacts::default();
     let names = (words.next().unwrap_or_default(), words.next().unwrap_or_default());
     for word in words {
         match word.split_once('=') {

@@ -188,7 +188,8 @@ mod tests {
     }
 
     fn update(stored: &str, new: &str) -> Object {
-        let (stored, mut new) = (object(stored), object(new));
+        let stored = object(stored);
+        let mut new = object(new);
         keep_spelling(&stored, &mut new);
         if let Some(document) = new.as_document_mut() {
             let mut json = document.to_json();

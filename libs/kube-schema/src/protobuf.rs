@@ -32,7 +32,8 @@ enum Wire<'a> {
 pub fn to_json(body: &[u8]) -> Result<Json, String> {
     let envelope = body.strip_prefix(MAGIC).ok_or("it does not begin with k8s\\0")?;
     let names = bytes_at(envelope, 1)?;
-    let (api_version, kind) = (text(bytes_at(names, 1)?)?, text(bytes_at(names, 2)?)?);
+    let api_version = text(bytes_at(names, 1)?)?;
+    let kind = text(bytes_at(names, 2)?)?;
     let message = Message::of_kind(api_version, kind).ok_or("its apiVersion and kind are not known")?;
     let mut object = Map::from_iter([("apiVersion".to_owned(), api_version.into()), ("kind".to_owned(), kind.into())]);
     Decoder { values_left: MAX_VALUES, depth: 0 }.fill(&mut object, message, bytes_at(envelope, 2)?)?;
@@ -77,7 +78,8 @@ impl Decoder {
                 list.as_array_mut().ok_or("it comes twice")?.push(self.value(field, wire)?);
             }
             Shape::Map => {
-                let (key, value) = (text(bytes_at(wire.bytes()?, 1)?)?, bytes_at(wire.bytes()?, 2)?);
+                let key = text(bytes_at(wire.bytes()?, 1)?)?;
+                let value = bytes_at(wire.bytes()?, 2)?;
                 let map = object.entry(field.name).or_insert_with(|| Map::new().into());
                 map.as_object_mut().ok_or("it comes twice")?.insert(key.into(), self.value(field, Wire::Bytes(value))?);
             }
@@ -107,7 +109,8 @@ impl Decoder {
             Type::IntOrString => text(bytes_at(wire.bytes()?, 3)?)?.into(),
             Type::Json => serde_json::from_slice(bytes_at(wire.bytes()?, 1)?).map_err(|error| error.to_string())?,
             Type::Strings => {
-                let (mut bytes, mut strings) = (wire.bytes()?, Vec::new());
+                let mut bytes = wire.bytes()?;
+                let mut strings = Vec::new();
                 while let Some((_, wire)) = next_field(&mut bytes)? {
                     self.count()?;
                     strings.push(text(wire.bytes()?)?);
@@ -116,7 +119,8 @@ impl Decoder {
             }
             Type::Message(_) if self.depth == MAX_DEPTH => return Err(format!("nested more than {MAX_DEPTH} deep")),
             Type::Message(name) => {
-                let (message, mut object) = (Message::named(name).ok_or(name)?, Map::new());
+                let message = Message::named(name).ok_or(name)?;
+                let mut object = Map::new();
                 self.depth += 1;
                 self.fill(&mut object, message, wire.bytes()?)?;
                 self.depth -= 1;
@@ -209,7 +213,8 @@ fn text(bytes: &[u8]) -> Result<&str, String> {
 fn time(bytes: &[u8]) -> Result<Time, String> {
     /// The range of Unix times for the years 1 to 9999, which RFC 3339 can represent.
     const SECONDS: std::ops::Range<i64> = -62_135_596_800..253_402_300_800;
-    let (seconds, nanos) = (number_at(bytes, 1)?, i32::try_from(number_at(bytes, 2)?).unwrap_or(-1));
+    let seconds = number_at(bytes, 1)?;
+    let nanos = i32::try_from(number_at(bytes, 2)?).unwrap_or(-1);
     let is_valid = SECONDS.contains(&seconds) && (0..1_000_000_000).contains(&nanos);
     is_valid.then(|| Time::from_unix(seconds, nanos)).ok_or_else(|| "a time is not in the years 1 to 9999".into())
 }
@@ -265,7 +270,8 @@ mod tests {
     #[test]
     fn a_zero_in_a_request_is_a_value() {
         let options = [number(1, 0), number(3, 0)].concat();
-        let (eviction, token) = (bytes(2, &[&options]), bytes(2, &[&number(4, 0)]));
+        let eviction = bytes(2, &[&options]);
+        let token = bytes(2, &[&number(4, 0)]);
         for (kind, fields, pointer, want) in [
             ("DeleteOptions", &options, "/gracePeriodSeconds", json!(0)),
             ("apps/v1/DeleteOptions", &options, "/orphanDependents", json!(false)),
@@ -343,7 +349,8 @@ mod tests {
 
     #[test]
     fn changed_bytes_give_an_object_or_an_error() {
-        let (mut random, mut errors) = (fastrand::Rng::with_seed(21), 0);
+        let mut random = fastrand::Rng::with_seed(21);
+        let mut errors = 0;
         for _ in 0..5_000 {
             let mut body = pod();
             let at = random.usize(..body.len());

@@ -39,7 +39,8 @@ pub enum Rules {
 
 fn problems_by(rules: Rules, old: Option<&Document>, new: &Document) -> Vec<Problem> {
     let Some(kind) = new.kind_of() else { return Vec::new() };
-    let (old, new) = (old.map(with_defaults), new.to_json());
+    let old = old.map(with_defaults);
+    let new = new.to_json();
     let problems = schema_problems(kind, old.as_ref(), &new);
     if problems.is_empty() { kind_problems(rules, kind, old.as_ref(), &new) } else { problems }
 }

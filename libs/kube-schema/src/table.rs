@@ -221,7 +221,8 @@ fn read_field(words: &'static str, line: usize) -> Field {
         _ => Type::Message(value),
     };
     let number = number.parse().unwrap_or_default();
-    let (is_atomic, facts) = (map_type == "atomic", FieldFacts::default());
+    let is_atomic = map_type == "atomic";
+    let facts = FieldFacts::default();
     Field { name, number, shape, value, patch_strategy, merge_key, list_type, list_keys, is_atomic, facts, line }
 }
 

@@ -10,7 +10,8 @@ use crate::{
 
 /// The view of an app.
 pub fn app_view(frame: &PageFrame, view: &AppView) -> String {
-    let (app, target) = (&view.name, view.name.in_command());
+    let app = &view.name;
+    let target = view.name.in_command();
     let namespace = word(&app.namespace);
     let history = match app.kind.as_str() {
         "deployment" | "statefulset" | "daemonset" => format!("minictl rollout history {target}"),

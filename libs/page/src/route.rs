@@ -43,7 +43,9 @@ impl PageRoute {
 
     /// The view of a deleted pod with its usual log.
     pub(crate) fn gone_pod(namespace: &str, name: &str, uid: &str) -> PageRoute {
-        let (namespace, name, gone_uid) = (namespace.to_owned(), name.to_owned(), uid.to_owned());
+        let namespace = namespace.to_owned();
+        let name = name.to_owned();
+        let gone_uid = uid.to_owned();
         PageRoute::Pod { namespace, name, gone_uid, container: String::new(), is_previous: false }
     }
 

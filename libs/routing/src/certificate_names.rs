@@ -49,7 +49,8 @@ mod tests {
 
     #[test]
     fn each_host_has_a_valid_name_of_its_own() {
-        let (long, other) = ("a.".repeat(126) + "a", "a.".repeat(126) + "b");
+        let long = "a.".repeat(126) + "a";
+        let other = "a.".repeat(126) + "b";
         let hosts = ["", "default", "a.b", "a-b", "*.a.b", "*", "Ä", &long, &other];
         let names: BTreeSet<String> = hosts.into_iter().map(secret_name).collect();
         assert_eq!(names.len(), hosts.len());

@@ -69,7 +69,8 @@ pub fn client_socket(client: SocketAddr, server: SocketAddr) -> io::Result<Optio
 
 fn encode_request(client: SocketAddr, server: SocketAddr) -> Vec<u8> {
     // A server that listens on an IPv6 address sees its IPv4 clients with mapped addresses (::ffff:127.0.0.1).
-    let (from, to) = (client.ip().to_canonical(), server.ip().to_canonical());
+    let from = client.ip().to_canonical();
+    let to = server.ip().to_canonical();
     let request = InetRequest {
         family: if matches!(from, IpAddr::V4(_)) { AF_INET } else { AF_INET6 },
         protocol: IPPROTO_TCP,

@@ -112,7 +112,9 @@ impl Unpacker {
         if is_pseudo(&dir).map_err(|error| failed(path, error))? {
             return Err(TransferError::Pseudo { path: lossy(path) });
         }
-        let (file, parent, directories) = (None, None, Vec::new());
+        let file = None;
+        let parent = None;
+        let directories = Vec::new();
         Ok(Self { dir, root_path, name, policy, file, parent, directories, has_root: false, complete: false })
     }
 
@@ -296,7 +298,8 @@ impl Unpacker {
         symlinkat(&entry.link[..], &dir, name).map_err(failed)?;
         let meta = || -> io::Result<()> {
             if self.policy.owners {
-                let (uid, gid) = (Uid::from_raw(entry.uid), Gid::from_raw(entry.gid));
+                let uid = Uid::from_raw(entry.uid);
+                let gid = Gid::from_raw(entry.gid);
                 ignore_eperm(fchownat(&dir, name, Some(uid), Some(gid), AtFlags::AT_SYMLINK_NOFOLLOW))?;
             }
             ignore_eperm(utimensat(&dir, name, &time(entry), &time(entry), UtimensatFlags::NoFollowSymlink))

@@ -42,7 +42,8 @@ fn unpacked(
 }
 
 fn entry(path: &str, kind: Kind, link: &str) -> Frame {
-    let (path, link) = (path.as_bytes().to_vec().into(), link.as_bytes().to_vec().into());
+    let path = path.as_bytes().to_vec().into();
+    let link = link.as_bytes().to_vec().into();
     Frame::Entry(CopyEntry { path, kind: kind.into(), mode: 0o755, link, ..CopyEntry::default() })
 }
 
@@ -246,7 +247,8 @@ fn what_is_exchanged_while_it_is_read_leads_nowhere_else() {
     std::thread::scope(|scope| {
         // Exchanges a directory and a link all the time, as a program in the container could do.
         scope.spawn(|| {
-            let (part, link) = (tree.join("part"), tree.join("link"));
+            let part = tree.join("part");
+            let link = tree.join("link");
             while !done.load(Ordering::Relaxed) {
                 let flags = nix::fcntl::RenameFlags::RENAME_EXCHANGE;
                 let _ = nix::fcntl::renameat2(nix::fcntl::AT_FDCWD, &part, nix::fcntl::AT_FDCWD, &link, flags);

@@ -133,14 +133,16 @@ fn of_claim(claim: &Claim) -> Vec<Member> {
 }
 
 fn of_pod(pod: &Pod) -> Vec<Member> {
-    let (key, names) = (pod.key(), claims::all_of_pod(pod));
+    let key = pod.key();
+    let names = claims::all_of_pod(pod);
     let Some(node) = pod.node_name().filter(|_| !names.is_empty()) else { return Vec::new() };
     let of_claim = |name: &String| Member::new(StorageQuery::PodsOfClaim, &format!("{}/{name}", pod.namespace()), &key);
     names.iter().map(of_claim).chain([Member::new(StorageQuery::PodsOnNode, node, &key)]).collect()
 }
 
 fn of_attachment(document: &Document) -> Vec<Member> {
-    let (meta, spec) = (document.meta(), VolumeAttachment::of_document(document).spec);
+    let meta = document.meta();
+    let spec = VolumeAttachment::of_document(document).spec;
     let named = [
         (StorageQuery::AttachmentsOnNode, Some(&spec.node_name)),
         (StorageQuery::AttachmentsOfVolume, spec.source.persistent_volume_name.as_ref()),

@@ -75,7 +75,9 @@ impl FromStr for Format {
 
 /// Splits the value of `custom-columns` at commas, except those inside brackets or parentheses.
 fn split(text: &str) -> Vec<&str> {
-    let (mut parts, mut start, mut depth) = (Vec::new(), 0, 0_usize);
+    let mut parts = Vec::new();
+    let mut start = 0;
+    let mut depth = 0_usize;
     for (index, c) in text.char_indices() {
         match c {
             '[' | '(' => depth += 1,

@@ -36,7 +36,8 @@ use self::suspects::Suspects;
 /// When no API server can read the store, the user lacks a right, or the API server has version 0.1.0. It is not an
 /// error if a node or a member of the store does not answer: the report names it.
 pub async fn run(client: &Client) -> Result<Report, ClientError> {
-    let (mut facts, mut suspects) = (Facts::default(), Suspects::default());
+    let mut facts = Facts::default();
+    let mut suspects = Suspects::default();
     gather::look(client, &mut facts, None).await?;
     let begun = Instant::now();
     loop {

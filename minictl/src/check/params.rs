@@ -219,8 +219,8 @@ mod tests {
     #[test]
     fn the_binding_says_where_the_parameters_must_be() {
         let named = "name: p, namespace: web, parameterNotFoundAction: Deny";
-        let (allowing, selecting) =
-            (named.replace("Deny", "Allow"), "selector: {matchLabels: {a: b}}, parameterNotFoundAction: Deny");
+        let allowing = named.replace("Deny", "Allow");
+        let selecting = "selector: {matchLabels: {a: b}}, parameterNotFoundAction: Deny";
         for (reference, served_kind, is_namespaced, want) in [
             (named, "ConfigMap", true, "/api/v1/namespaces/web/configmaps/?fieldSelector=metadata.name%3Dp"),
             (selecting, "ConfigMap", true, "/api/v1/configmaps/?labelSelector=a"),

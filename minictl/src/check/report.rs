@@ -148,7 +148,8 @@ mod tests {
         let invariants = &[Invariant::Orphans, Invariant::Alive];
         let gap = Gap { invariants, source: Source::Lists, text: "node a: old".into(), is_transient: false };
         let violations = (0..12).map(|n| (Invariant::Orphans, format!("\x1b[2J{n}"))).collect();
-        let (warnings, notes) = (vec!["a\x1b risk".into(); 15], vec!["plain".into()]);
+        let warnings = vec!["a\x1b risk".into(); 15];
+        let notes = vec!["plain".into()];
         let judgement = Judgement { gaps: vec![gap], warnings, notes, ..Judgement::default() };
         let report = Report::new(&Facts::default(), violations, &judgement);
         let shown = report.to_string();

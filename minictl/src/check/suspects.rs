@@ -97,7 +97,8 @@ mod tests {
                 "L" => Proof::Lasting,
                 "P" => Proof::Probed,
                 _ => {
-                    let (source, text) = (Source::Node(node.to_owned()), String::new());
+                    let source = Source::Node(node.to_owned());
+                    let text = String::new();
                     judgement.gaps.push(Gap { invariants: &[], source, text, is_transient: sign == "?" });
                     continue;
                 }
@@ -126,7 +127,8 @@ mod tests {
             ("a late node's suspects get their whole time", "?a|La|La|La|La", "a"),
             ("a suspect's node is away in between", "La|?a|La|La|La|La", "a"),
         ] {
-            let (mut suspects, looks) = (Suspects::default(), looks.split('|').collect::<Vec<_>>());
+            let mut suspects = Suspects::default();
+            let looks = looks.split('|').collect::<Vec<_>>();
             for (index, look) in looks.iter().enumerate() {
                 let next = suspects.note(&judgement(look), Duration::from_secs(6 * index as u64));
                 assert_eq!(next.is_some(), index + 1 < looks.len(), "{why}: after look {index}");

@@ -28,7 +28,8 @@ fn switch_with_value(words: &[OsString], error: &clap::Error) -> Option<(usize, 
     if error.kind() != ErrorKind::TooManyValues {
         return None;
     }
-    let (switch, value) = (context(ContextKind::InvalidArg)?, context(ContextKind::InvalidValue)?);
+    let switch = context(ContextKind::InvalidArg)?;
+    let value = context(ContextKind::InvalidValue)?;
     let is_on = value.parse::<bool>().ok()?;
     let given = OsString::from(format!("{switch}={value}"));
     let index = words.iter().position(|word| *word == given)?;

@@ -29,8 +29,8 @@ pub struct AutoscaleArgs {
 /// Creates the autoscaler with the workload's name.
 pub async fn run(connection: &Connection, options: &AutoscaleArgs) -> Result<(), CliError> {
     let (kind, workload) = options.workload.get(connection, &SCALABLE).await?;
-    let (name, target) =
-        (&workload.meta().name, json!({"type": "Utilization", "averageUtilization": options.cpu_percent}));
+    let name = &workload.meta().name;
+    let target = json!({"type": "Utilization", "averageUtilization": options.cpu_percent});
     let scaler = objects::document(&json!({
         "kind": Kind::HorizontalPodAutoscaler.name(),
         "metadata": {"namespace": connection.namespace, "name": name},

@@ -27,7 +27,8 @@ pub fn run(options: &CompletionArgs, called: Option<&OsString>) -> Result<(), Cl
         .filter(|path| path.components().count() > 1)
         .and_then(|path| std::path::absolute(path).ok());
     let program = path.map_or_else(|| "minictl".to_owned(), |path| path.display().to_string());
-    let (shells, name) = (Shells::builtins(), options.shell.to_string());
+    let shells = Shells::builtins();
+    let name = options.shell.to_string();
     let shell =
         shells.completer(&name).ok_or_else(|| CliError::usage(format!("there is no script for {name}"), "use bash"))?;
     let mut script = Vec::new();

@@ -191,14 +191,17 @@ pub async fn upload_to_volume(
     volume: &str,
     dir: &Path,
 ) -> Result<bool, CliError> {
-    let (namespace, pod, volume) = (namespace.to_owned(), pod.to_owned(), volume.to_owned());
+    let namespace = namespace.to_owned();
+    let pod = pod.to_owned();
+    let volume = volume.to_owned();
     upload(client, dir.join("."), CopyStart { namespace, pod, volume, upload: true, ..CopyStart::default() }).await
 }
 
 /// Returns whether the other side has taken the files.
 async fn upload(client: &Client, from: PathBuf, start: CopyStart) -> Result<bool, CliError> {
     // A volume is filled only once, so it must not get a part of the files.
-    let (must_be_whole, mut is_whole) = (!start.volume.is_empty(), true);
+    let must_be_whole = !start.volume.is_empty();
+    let mut is_whole = true;
     let mut copy = client.copy(start).await?;
     let Some(sender) = copy.take_sender() else { return Ok(true) };
     let (left_sender, mut left) = mpsc::unbounded_channel();

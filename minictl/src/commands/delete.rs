@@ -108,7 +108,9 @@ pub async fn run(connection: &Connection, options: &DeleteArgs) -> Result<(), Cl
     if options.force && !options.dry_run {
         print_warning!("the objects are removed at once; what runs of them on a node that cannot be reached runs on");
     }
-    let (all, mut errors, mut ending) = (objects.len() + custom.len(), Vec::new(), Vec::new());
+    let all = objects.len() + custom.len();
+    let mut errors = Vec::new();
+    let mut ending = Vec::new();
     // Custom resources are deleted first, because their finalizers need an operator that the same manifests may
     // describe.
     let mut catalog = Catalog::default();
@@ -240,7 +242,8 @@ async fn delete_custom(
     let path = resource.path(&namespace, name, &[options.cascade.parameter(), options.dry_run_parameter()]);
     let delete = HttpRequest { method: "DELETE", ..HttpRequest::get(path) };
     let mut left = resource.send(connection, "delete", name, &delete).await?;
-    let (what, start) = (format!("{} {:?}", resource.kind.to_ascii_lowercase(), text::line(name)), Instant::now());
+    let what = format!("{} {:?}", resource.kind.to_ascii_lowercase(), text::line(name));
+    let start = Instant::now();
     print(&format!("{what} deleted{}\n", dry_run_note(options.dry_run)))?;
     while options.waits() && !left["metadata"]["deletionTimestamp"].is_null() {
         if !options.timeout.is_zero() && start.elapsed() > options.timeout {

@@ -81,7 +81,8 @@ async fn wake(connection: &Connection, owner: &Sleeper) -> Result<bool, CliError
 
 /// For a role that may patch only the status, and for an API server without the call `Wake`.
 async fn wake_by_status(connection: &Connection, Sleeper { kind, object, .. }: &Sleeper) -> Result<(), ClientError> {
-    let (meta, message) = (object.meta(), format!("{WOKEN_BY}{PURPOSE}"));
+    let meta = object.meta();
+    let message = format!("{WOKEN_BY}{PURPOSE}");
     let conditions =
         Sleeping::conditions_after_wake(&object.to_json()["status"], &message, minipod_clock::now().into());
     let Some(conditions) = conditions else { return Ok(()) };

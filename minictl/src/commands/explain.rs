@@ -92,7 +92,8 @@ impl<'a> Schemas<'a> {
     }
 
     fn describe(&self, field: &'a Value) -> String {
-        let (content, mut page) = (self.content(field), format!("\nDESCRIPTION:\n{}", details(field)));
+        let content = self.content(field);
+        let mut page = format!("\nDESCRIPTION:\n{}", details(field));
         let mut members: Vec<_> = content["properties"].as_object().into_iter().flatten().collect();
         members.sort_by_key(|(name, _)| *name);
         page += if members.is_empty() { "" } else { "\nFIELDS:" };

@@ -36,7 +36,8 @@ pub struct FitArgs {
 pub async fn run(connection: &Connection, options: &FitArgs) -> Result<(), CliError> {
     let mut pods: Vec<Pod> = Vec::new();
     for object in manifests::read(connection, &options.files, options.recursive)? {
-        let (kind, key) = (object.kind_of().map_or("object", Kind::name), object.key());
+        let kind = object.kind_of().map_or("object", Kind::name);
+        let key = object.key();
         match manifests::for_creation(object).kind {
             Some(object::Kind::Pod(pod)) => pods.push(pod),
             // This is not an error, because manifests often have other objects that the pods need.

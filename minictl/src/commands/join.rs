@@ -73,10 +73,8 @@ pub async fn run(options: &JoinArgs) -> Result<(), CliError> {
             "leave it out; an agent takes its address with --node-ip",
         )),
         ("node", dir) => {
-            let (name, login) = (
-                valid_name_or_host(machine.name.clone())?,
-                dir.as_deref().unwrap_or(Path::new(DATA_DIR)).join("node.conf"),
-            );
+            let name = valid_name_or_host(machine.name.clone())?;
+            let login = dir.as_deref().unwrap_or(Path::new(DATA_DIR)).join("node.conf");
             DaemonLogin::join(&login, token, &name).await?;
             print(&format!(
                 "node {name:?} has its login in {}; now start its agent: minipod-nodeagent\n",

@@ -80,7 +80,8 @@ pub async fn run(connection: &Connection, options: &LabelArgs, field: MetadataMa
     let patches = objects.iter().map(|object| patch(object, field, &changes, options.overwrite));
     let patches = patches.collect::<Result<Vec<_>, _>>()?;
     for (object, patch) in objects.iter().zip(patches) {
-        let (kind, meta) = (object.kind_of().unwrap_or(Kind::Pod), object.meta());
+        let kind = object.kind_of().unwrap_or(Kind::Pod);
+        let meta = object.meta();
         let name = objects::name(object);
         let mut now = field.map_of(object).clone();
         match patch {
@@ -108,7 +109,8 @@ pub async fn run(connection: &Connection, options: &LabelArgs, field: MetadataMa
 
 /// Lets the server check a patch. Only Kubernetes' API has a dry run that needs no other verb than `patch`.
 async fn try_patch(connection: &Connection, kind: Kind, object: &Object, patch: &Value) -> Result<(), CliError> {
-    let (resource, meta) = (HttpResource::of(kind), object.meta());
+    let resource = HttpResource::of(kind);
+    let meta = object.meta();
     let path = resource.path(&meta.namespace, &meta.name, &[("dryRun", "All")]);
     let body = patch.to_string();
     let request = HttpRequest { method: "PATCH", path, media_type: "application/merge-patch+json", body };
@@ -131,7 +133,8 @@ fn split(words: &[String]) -> Result<(Vec<String>, Changes), CliError> {
 
 /// The merge patch for an object. `None` if nothing changes. Fails if a key has another value and `overwrite` is false.
 fn patch(object: &Object, field: MetadataMap, changes: &Changes, overwrite: bool) -> Result<Option<Value>, CliError> {
-    let (present, mut map) = (field.map_of(object), Map::new());
+    let present = field.map_of(object);
+    let mut map = Map::new();
     for (key, wanted) in changes {
         match (present.get(key), wanted) {
             (Some(now), Some(wanted)) if now == wanted => {}

@@ -83,7 +83,8 @@ fn read(options: &PatchArgs) -> Result<(String, String), CliError> {
     match (&options.patch, options.patch_file.as_deref()) {
         (Some(patch), _) => Ok((INLINE_PATCH.to_owned(), patch.clone())),
         (None, Some("-") | None) => {
-            let (name, mut bytes) = ("standard input".to_owned(), Vec::new());
+            let name = "standard input".to_owned();
+            let mut bytes = Vec::new();
             std::io::stdin().lock().read_to_end(&mut bytes).map_err(CliError::file("read", "-"))?;
             let text = encoding::decode_named(&name, &bytes)?;
             Ok((name, text))

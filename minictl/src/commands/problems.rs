@@ -88,7 +88,8 @@ async fn watch(
     mut list: ProblemList,
 ) -> Result<(), CliError> {
     let is_redrawn = format.is_none() && std::io::stdout().is_terminal();
-    let (mut shown, mut is_answering) = (None, true);
+    let mut shown = None;
+    let mut is_answering = true;
     loop {
         let content = Some(ProblemList { now: None, young: Vec::new(), ..list.clone() });
         if is_redrawn {

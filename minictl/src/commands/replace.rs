@@ -67,7 +67,9 @@ async fn recreate(connection: &Connection, objects: Vec<Object>, grace_seconds: 
         }
     }
     // From here on objects are deleted. An error with one of them must not prevent the creation of the others.
-    let (all, mut errors, mut deleted) = (objects.len(), Vec::new(), Vec::new());
+    let all = objects.len();
+    let mut errors = Vec::new();
+    let mut deleted = Vec::new();
     for object in objects {
         let (Some(kind), meta) = (object.kind_of(), object.meta()) else { continue };
         let how = DeleteOptions { grace_seconds, ..DeleteOptions::default() };

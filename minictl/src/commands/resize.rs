@@ -105,7 +105,8 @@ fn new_resources(
     for (name, amounts) in [("cpu", cpu), ("memory", memory)] {
         let Some(amounts) = amounts else { continue };
         let parsed = |text: Option<&String>| text.and_then(|text| text.parse::<Quantity>().ok());
-        let (request, limit) = (parsed(present.requests.get(name)), parsed(present.limits.get(name)));
+        let request = parsed(present.requests.get(name));
+        let limit = parsed(present.limits.get(name));
         let follows = limit.is_some() && request.is_none_or(|request| Some(request) == limit);
         let new_limit = amounts.limit.clone().or_else(|| amounts.request.clone().filter(|_| follows));
         if let Some(request) = &amounts.request {

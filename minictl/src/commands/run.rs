@@ -126,7 +126,8 @@ async fn show_output(connection: &Connection, options: &RunArgs) -> Result<(), C
             attached => return attached,
         }
     }
-    let (namespace, pod) = (connection.namespace.clone(), options.name.clone());
+    let namespace = connection.namespace.clone();
+    let pod = options.name.clone();
     let request = LogsRequest { namespace, pod, container: options.name.clone(), follow: true, ..Default::default() };
     let mut log = connection.client.logs(request.clone()).await?;
     while let Some(piece) = log.next().await? {

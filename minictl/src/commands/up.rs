@@ -140,7 +140,8 @@ pub async fn run(options: &UpArgs) -> Result<(), CliError> {
 
 /// Leaves the cluster running, and prints only lines that a shell can evaluate.
 fn keep_without_nodes(cluster: LocalCluster) -> Result<(), CliError> {
-    let (admin, handle) = (cluster.admin_kubeconfig().display().to_string(), handle(&cluster));
+    let admin = cluster.admin_kubeconfig().display().to_string();
+    let handle = handle(&cluster);
     let variables = [
         (KUBECTL_VARIABLE, admin.as_str()),
         (KUBECONFIG_VARIABLE, &admin),

@@ -132,7 +132,8 @@ pub async fn run(connection: &Connection, options: &WaitArgs) -> Result<(), CliE
             // Fails with the usual error if the object does not exist.
             connection.client.get_object(kind, &namespace, &name).await?;
         }
-        let (mut last, mut uid) = (String::new(), object.map(|object| object.meta().uid.clone()));
+        let mut last = String::new();
+        let mut uid = object.map(|object| object.meta().uid.clone());
         let waiting = waiting::within(connection, kind, (&namespace, &name), deadline, |object| {
             // An object with another uid is a new one with the same name. For `--for=delete`, the old one then counts
             // as gone.

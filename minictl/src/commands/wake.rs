@@ -78,7 +78,8 @@ async fn choose(connection: &Connection, options: &WakeArgs) -> Result<Vec<Sleep
     }
     let mut by_uid = BTreeMap::new();
     for target in chosen {
-        let (kind, is_named) = (target.kind, target.object.is_none());
+        let kind = target.kind;
+        let is_named = target.object.is_none();
         let object = target.read(connection).await?;
         let mut found = sleepers::behind(connection, &object).await;
         // A workload that is scaled to 0 is an error only for a user who has asked for just that one.

@@ -19,7 +19,8 @@ const NODE_TIMEOUT: Duration = Duration::from_secs(5);
 /// because of sleep.
 pub async fn add_to(lines: &mut Vec<String>, connection: &Connection, object: &Object, pods: &[Pod]) {
     let mut may_replace = object.kind_of() != Some(Kind::Service) || pods.iter().all(Pod::is_terminating);
-    let (now, mut added) = (minipod_clock::now().into(), Vec::new());
+    let now = minipod_clock::now().into();
+    let mut added = Vec::new();
     for sleeper in sleepers::behind(connection, object).await {
         let is_itself = object.kind_of() == Some(sleeper.kind);
         let workload = if is_itself { String::new() } else { format!("{}: ", sleeper.name()) };

@@ -45,7 +45,8 @@ pub async fn attach(
     let AttachOptions { stdin, tty, from_start, is_quiet } = options;
     let streams = streams_of(pod, container);
     // The API server refuses a container that does not exist, and notes about its manifest would mislead.
-    let (is_quiet, streams) = (is_quiet || streams.is_none(), streams.unwrap_or_default());
+    let is_quiet = is_quiet || streams.is_none();
+    let streams = streams.unwrap_or_default();
     let sends_input = stdin && streams.stdin;
     if stdin && !streams.stdin && !is_quiet {
         print_stderr!("container {:?} takes no input: its manifest has no stdin: true", text::line(container));

@@ -80,7 +80,9 @@ impl LocalCluster {
         let server = addresses.join(",");
         let client = connect(&server, None)?;
         let nameservers = options.has_uplink.then(|| Nameservers::of_machine(slot.gateway()));
-        let (number, daemons, warnings) = (slot.number(), BTreeMap::new(), Vec::new());
+        let number = slot.number();
+        let daemons = BTreeMap::new();
+        let warnings = Vec::new();
         let all_urls = addresses.into_iter().chain(servers.iter().map(ServerAddresses::secure_url)).collect();
         let mut cluster =
             LocalCluster { slot, is_owned: true, options, daemons, server, all_urls, client, nameservers, warnings };
@@ -105,7 +107,8 @@ impl LocalCluster {
             self.client = connect(&self.server, Some(logins::credentials(&admin)?))?;
         }
         for (index, server) in servers.iter().enumerate() {
-            let (slot, own) = (&self.slot, &self.options.apiserver_flags);
+            let slot = &self.slot;
+            let own = &self.options.apiserver_flags;
             let mut arguments = servers::arguments(server, servers, etcd.as_deref(), &slot.data());
             arguments.push(format!("--cluster-cidr={}", slot.cluster_cidr()));
             arguments.extend(logins.apiserver_flags());
@@ -128,7 +131,8 @@ impl LocalCluster {
     }
 
     fn start_etcd(&mut self, etcd: &Path) -> Result<String, LocalError> {
-        let (client_port, peer_port) = (process::free_port()?, process::free_port()?);
+        let client_port = process::free_port()?;
+        let peer_port = process::free_port()?;
         let host = if self.options.has_servers_apart { self.slot.gateway() } else { Ipv4Addr::LOCALHOST };
         let client_url = format!("http://{host}:{client_port}");
         let peer_url = format!("http://127.0.0.1:{peer_port}");
@@ -247,7 +251,8 @@ impl LocalCluster {
         let daemon = self.daemons.get_mut(name).ok_or_else(|| LocalError::NoSuchDaemon(name.to_owned()))?;
         daemon.kill();
         *daemon = daemon.launch().start()?;
-        let (pid, start_ticks) = (daemon.pid(), daemon.start_ticks());
+        let pid = daemon.pid();
+        let start_ticks = daemon.start_ticks();
         self.slot.record_pid(pid, start_ticks)
     }
 

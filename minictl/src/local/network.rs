@@ -23,7 +23,8 @@ const WIREGUARD: &str = "mpw";
 /// apart. This machine gets the address [`Slot::gateway`] in the network. API servers without their own namespace
 /// listen on that address.
 pub(super) fn create(slot: &Slot, machines: usize) -> Result<(), LocalError> {
-    let (switch, host) = (slot.switch_netns(), slot.host_link());
+    let switch = slot.switch_netns();
+    let host = slot.host_link();
     ip(&["netns", "add", &switch])?;
     ip(&["-n", &switch, "link", "add", BRIDGE, "type", "bridge"])?;
     ip(&["-n", &switch, "link", "set", BRIDGE, "up"])?;
@@ -35,7 +36,9 @@ pub(super) fn create(slot: &Slot, machines: usize) -> Result<(), LocalError> {
 }
 
 fn add_machine(slot: &Slot, index: usize) -> Result<(), LocalError> {
-    let (switch, netns, outer) = (slot.switch_netns(), slot.netns(index), slot.switch_port(index));
+    let switch = slot.switch_netns();
+    let netns = slot.netns(index);
+    let outer = slot.switch_port(index);
     ip(&["netns", "add", &netns])?;
     ip(&["-n", &switch, "link", "add", &outer, "type", "veth", "peer", "name", "eth0", "netns", &netns])?;
     ip(&["-n", &switch, "link", "set", &outer, "master", BRIDGE, "up"])?;
@@ -75,7 +78,8 @@ pub(super) fn remove(slot: &Slot) -> Vec<String> {
     // This deletes the links before the namespaces. Otherwise the kernel would remove the links some time after their
     // namespace, and the next cluster with this number may need the links' names before then. Links such as `mp1h0`,
     // with a number at the end, are from clusters of earlier releases.
-    let (host, port) = (slot.host_link(), format!("{}h", slot.host_link()));
+    let host = slot.host_link();
+    let port = format!("{}h", slot.host_link());
     for entry in std::fs::read_dir("/sys/class/net").into_iter().flatten().flatten() {
         let name = entry.file_name().to_string_lossy().into_owned();
         if (name == host || is_numbered(&name, &port))
@@ -85,7 +89,8 @@ pub(super) fn remove(slot: &Slot) -> Vec<String> {
             remains.push(error.to_string());
         }
     }
-    let (switch, prefix) = (slot.switch_netns(), slot.netns_prefix());
+    let switch = slot.switch_netns();
+    let prefix = slot.netns_prefix();
     for entry in std::fs::read_dir("/run/netns").into_iter().flatten().flatten() {
         let name = entry.file_name().to_string_lossy().into_owned();
         if (name == switch || is_numbered(&name, &prefix))

@@ -150,7 +150,8 @@ pub(super) fn signal(pid: u32, signal: Signal) {
 /// daemon's flags. If `dir` has no file or symbolic link called `name`, the executable is the combined program
 /// `minipod`, with `name` as its first argument.
 pub(crate) fn find_daemon(dir: &Path, name: &str) -> Result<(PathBuf, Vec<String>), LocalError> {
-    let (own, shared) = (dir.join(name), dir.join("minipod"));
+    let own = dir.join(name);
+    let shared = dir.join("minipod");
     match (own.is_file(), shared.is_file()) {
         (true, _) => Ok((own, Vec::new())),
         (false, true) => Ok((shared, vec![name.to_owned()])),

@@ -60,7 +60,8 @@ pub fn remove(slot: &Slot) -> Result<(), LocalError> {
 /// Removes the parts of a node that a machine loses when it is switched off: processes, cgroups, mounts, the run
 /// directory, and the state of its network. The node's data directory stays. The caller must have ended the agent.
 pub(super) fn power_off(slot: &Slot, index: usize) -> Result<(), LocalError> {
-    let (run, name) = (slot.node_run_dir(index), slot.node_cgroup(index));
+    let run = slot.node_run_dir(index);
+    let name = slot.node_cgroup(index);
     let own_cgroups = || cgroups(slot).into_iter().filter(|dir| dir.ends_with(&name)).collect();
     end_pods(&run, own_cgroups);
     let mut remains = remove_cgroups(own_cgroups());

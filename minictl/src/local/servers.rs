@@ -77,7 +77,8 @@ pub(super) fn arguments(
         arguments.push(format!("--data-dir={}", data.join("store").display()));
         return arguments;
     }
-    let (name, certs) = (&server.name, data.join("certs"));
+    let name = &server.name;
+    let certs = data.join("certs");
     let file = |name: String| certs.join(name).display().to_string();
     arguments.extend([
         format!("--data-dir={}", data.join(format!("store-{name}")).display()),
@@ -109,7 +110,8 @@ mod tests {
             peer: SocketAddr::from(([10, 0, 0, 1], 200 + index)),
         };
         let shown = |all: &[ServerAddresses], etcd| arguments(&all[0], all, etcd, Path::new("/d")).join(" ");
-        let (one, two) = ([addresses(0)], [addresses(0), addresses(1)]);
+        let one = [addresses(0)];
+        let two = [addresses(0), addresses(1)];
         assert_eq!(
             shown(&one, None),
             "--local-port=50 --secure-listen=10.0.0.1:100 --store=embedded --data-dir=/d/store"

@@ -271,7 +271,8 @@ fn ranges_per_cluster() -> u32 {
 
 /// First and last user id for the pods of a node. `None` if the cluster has too few ids for this number of nodes.
 fn pod_user_ids(cluster: u8, index: usize, nodes: usize) -> Option<(u32, u32)> {
-    let (index, nodes) = (u32::try_from(index).ok()?, u32::try_from(nodes).ok()?);
+    let index = u32::try_from(index).ok()?;
+    let nodes = u32::try_from(nodes).ok()?;
     let ranges = ranges_per_cluster().checked_div(nodes).filter(|ranges| *ranges > 0 && index < nodes)?;
     let number = u32::from(cluster) * ranges_per_cluster() + index * ranges;
     let first = POD_USER_IDS.0 + number * IDS_PER_POD;
@@ -293,7 +294,8 @@ mod tests {
 
     #[test]
     fn no_two_nodes_of_a_machine_have_a_user_id_in_common() {
-        let (mut next, mut all) = (POD_USER_IDS.0, 0);
+        let mut next = POD_USER_IDS.0;
+        let mut all = 0;
         for cluster in 0..SLOTS {
             // The clusters have different numbers of nodes.
             let nodes = 1 + usize::from(cluster) % 40;

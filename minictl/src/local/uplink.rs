@@ -66,7 +66,9 @@ impl Nameservers {
 /// Connects the first `nodes` namespaces of a cluster to the machine's networks.
 pub(super) fn create(slot: &Slot, nodes: usize, nameservers: &Nameservers) -> Result<(), LocalError> {
     let nft = process::find("nft").ok_or(LocalError::NotInstalled("nft", "nftables"))?;
-    let (table, link, file) = (table(slot), slot.host_link(), slot.run().join(RULES_FILE));
+    let table = table(slot);
+    let link = slot.host_link();
+    let file = slot.run().join(RULES_FILE);
     let rules = format!(
         "table ip {table} {{
             chain postrouting {{

@@ -42,7 +42,8 @@ mod tests {
     fn texts_by_their_marks() {
         let text = "a: Zürich\r\nb: \u{1f600}\n";
         let utf16 = |order: fn(u16) -> [u8; 2]| -> Vec<u8> { text.encode_utf16().flat_map(order).collect() };
-        let (little, big) = (utf16(u16::to_le_bytes), utf16(u16::to_be_bytes));
+        let little = utf16(u16::to_le_bytes);
+        let big = utf16(u16::to_be_bytes);
         for bytes in [
             text.as_bytes().to_vec(),
             [&b"\xef\xbb\xbf"[..], text.as_bytes()].concat(),

@@ -194,7 +194,8 @@ fn texts(source: &str, recursive: bool) -> Result<Vec<(String, String)>, CliErro
 
 /// The manifests in a directory, sorted by path.
 fn directory(path: &Path, recursive: bool) -> Result<Vec<PathBuf>, CliError> {
-    let (mut files, mut directories) = (Vec::new(), vec![path.to_owned()]);
+    let mut files = Vec::new();
+    let mut directories = vec![path.to_owned()];
     while let Some(directory) = directories.pop() {
         for entry in std::fs::read_dir(&directory).map_err(CliError::file("read directory", &directory))? {
             let entry = entry.map_err(CliError::file("read directory", &directory))?;

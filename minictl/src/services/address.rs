@@ -50,7 +50,8 @@ pub fn save(given: Option<IpAddr>) -> Result<(), CliError> {
         print_note!("this machine does not have the address {address}, so a router must pass its packets on");
     }
     std::fs::create_dir_all(DIR).map_err(CliError::file("make directory", DIR))?;
-    let (path, text) = (Path::new(OWN_ADDRESS_FILE), format!("{address}\n"));
+    let path = Path::new(OWN_ADDRESS_FILE);
+    let text = format!("{address}\n");
     replace(path, &path.with_extension("part"), text.as_bytes(), ReadableBy::Umask, Fsync::Content)
         .map_err(CliError::file("write", path))
 }

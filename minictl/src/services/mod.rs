@@ -114,7 +114,8 @@ impl Service {
                 output(Command::new("systemctl").args(["show", "--value", "--property=NRestarts", &self.unit()]));
             if begun.elapsed() > START_TIMEOUT || restarts.trim().parse().is_ok_and(|count: u32| count >= 2) {
                 let log = output(Command::new("journalctl").args(["--output=cat", LOG_LINES, "--unit", &self.unit()]));
-                let (unit, log) = (self.unit(), text::block(log.trim_end()));
+                let unit = self.unit();
+                let log = text::block(log.trim_end());
                 let message = format!("{unit} does not work: {problem}; the end of its log:\n{log}");
                 let hint = format!("systemd keeps trying; follow it: journalctl -f -u {unit}");
                 return Err(CliError::failed(message, hint));

@@ -109,7 +109,8 @@ impl StoreDir {
 
     /// Sets the store and the keys aside, but keeps the machine's id, so that the server may use its token again.
     pub fn set_aside_to_join_again(&self) -> Result<(), CliError> {
-        let (keys, id_file) = (self.0.join(KEYS), self.join_login().with_extension("machine"));
+        let keys = self.0.join(KEYS);
+        let id_file = self.join_login().with_extension("machine");
         let id = fs::read(&id_file).map_err(CliError::file("read", &id_file))?;
         self.set_aside(true)?;
         DirBuilder::new().mode(0o700).create(&keys).map_err(CliError::file("create", &keys))?;

@@ -27,7 +27,8 @@ mod tests {
         let mut checked = 0;
         for case in CASES.split("\n=====\n") {
             let mut parts = case.splitn(3, "\n-----\n");
-            let (objects, narrow) = (parts.next().unwrap(), parts.next().expect("a narrow table"));
+            let objects = parts.next().unwrap();
+            let narrow = parts.next().expect("a narrow table");
             let wide = parts.next().expect("a wide table");
             let objects: Vec<Object> = manifest::parse(objects).unwrap_or_else(|problems| panic!("{problems}\n{case}"));
             let kind = objects[0].kind_of().unwrap();

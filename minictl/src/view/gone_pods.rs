@@ -40,7 +40,8 @@ pub fn table(pods: &[GonePod], now: Time) -> Table {
 /// When, where and how a pod has ended.
 pub fn end(pod: &GonePod, now: Time) -> String {
     let GonePod { name, node, message, .. } = pod;
-    let (ago, at) = (ended(pod, now), Time::from_unix_ms(pod.ended_ms()));
+    let ago = ended(pod, now);
+    let at = Time::from_unix_ms(pod.ended_ms());
     let message = if message.is_empty() { String::new() } else { format!(". {}", message.trim_end()) };
     format!("pod {name} is gone. It ended {ago} ago ({at}) on node {node}: {}{message}", pod.ending())
 }

@@ -55,7 +55,8 @@ pub fn is_kept(images: &[ClusterImage], reference: &str) -> bool {
 
 /// A sentence about an image that no node can fetch, with the remedies.
 pub fn unavailable(image: &ClusterImage) -> Option<String> {
-    let (name, reason) = (&image.spec.image, &image.lacks(AVAILABLE)?.message);
+    let name = &image.spec.image;
+    let reason = &image.lacks(AVAILABLE)?.message;
     // The removal of the name would also end a current version that is whole.
     let lost = image.status.versions.iter().find(|version| version.nodes.is_empty()).map(|version| &version.id);
     let removal = lost.map(|id| format!(". To give it up: minictl image rm {id}")).unwrap_or_default();

@@ -44,7 +44,8 @@ pub fn render(list: &ProblemList, namespace: &str) -> String {
 
 fn block(problem: &Problem, now: Time) -> String {
     let age = problem.since.map(|since| format!(", for {}", age::human((now.seconds - since.seconds).max(0))));
-    let (severity, kind) = (problem.severity.to_uppercase(), &problem.kind);
+    let severity = problem.severity.to_uppercase();
+    let kind = &problem.kind;
     let title = wrap(&format!("{severity} {kind}: {}{}", subject(problem), age.unwrap_or_default()), "");
     // The command stays on one line, so that the user can copy it.
     format!("{title}{}{INDENT}$ {}\n", wrap(&problem.cause, INDENT), text::line(&problem.command))

@@ -52,7 +52,8 @@ impl UpdateFacts {
     }
 
     fn of_daemon_set(DaemonSet { spec, status, .. }: DaemonSet) -> UpdateFacts {
-        let (wanted, existing) = (status.desired_number_scheduled, status.current_number_scheduled);
+        let wanted = status.desired_number_scheduled;
+        let existing = status.current_number_scheduled;
         UpdateFacts {
             observed_generation: status.observed_generation,
             pods: [wanted, existing, status.updated_number_scheduled, status.number_available],

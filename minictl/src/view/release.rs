@@ -61,7 +61,8 @@ pub fn changed_images<'a>(old: &'a ObjectMeta, new: &ObjectMeta) -> Vec<(&'a str
     let mut changed = Vec::new();
     for (image, earlier) in release_sources::pinned_images(old) {
         if let Some((_, id)) = release_sources::pinned_images(new).find(|(name, id)| *name == image && *id != earlier) {
-            let (earlier, id) = (short_digest(earlier), short_digest(id));
+            let earlier = short_digest(earlier);
+            let id = short_digest(id);
             changed.push((image, format!("the loaded image {image} has changed from {earlier} to {id}")));
         }
     }

@@ -128,7 +128,8 @@ fn row_of_status(pod: &Pod, kind: Kind, container: &str) -> Row {
         condition.map(|condition| done(None, condition.last_transition_time))
     };
     let status = status_of(pod, container).cloned().unwrap_or_default();
-    let (state, last) = (status.state.unwrap_or_default(), status.last_state.unwrap_or_default());
+    let state = status.state.unwrap_or_default();
+    let last = status.last_state.unwrap_or_default();
     let ended = state.terminated.as_ref().or(last.terminated.as_ref());
     let started = state.running.and_then(|running| running.started_at).or(ended.and_then(|ended| ended.started_at));
     let all_statuses = || pod.status().init_container_statuses.iter().chain(&pod.status().container_statuses);
@@ -251,7 +252,8 @@ pub fn json(pod: &Pod, rows: &[Row]) -> String {
             "detail": row.detail,
         })
     };
-    let (trace_id, stages) = (trace::trace_id(&pod.meta().traceparent), rows.iter().map(stage).collect::<Value>());
+    let trace_id = trace::trace_id(&pod.meta().traceparent);
+    let stages = rows.iter().map(stage).collect::<Value>();
     format!("{:#}\n", json!({"pod": pod.key(), "uid": pod.uid(), "traceID": trace_id, "stages": stages}))
 }
 
@@ -322,7 +324,8 @@ mod tests {
         ];
         let waiting =
             r#"{"initContainerStatuses": [{"name": "prepare", "state": {"waiting": {"reason": "CrashLoopBackOff"}}}]}"#;
-        let (pod, recorded) = (pod("a", waiting), Timeline { committed: at(2), stages, ..Timeline::default() });
+        let pod = pod("a", waiting);
+        let recorded = Timeline { committed: at(2), stages, ..Timeline::default() };
         let want = [
             "bound 5.0 ms 3.0 ms to a",
             "received 9.0 ms 1.0 ms",
@@ -350,7 +353,8 @@ mod tests {
                 {"exitCode": 0, "startedAt": "1970-01-01T00:16:40.022Z", "finishedAt": "1970-01-01T00:16:40.050Z"}}}],
             "containerStatuses": [{"name": "main", "imageID": "i", "containerID": "c", "state": {"running":
                 {"startedAt": "1970-01-01T00:16:40.055Z"}}}]}"#;
-        let (pod, recorded) = (pod("a", status), Timeline { node_problem: "too old".into(), ..Timeline::default() });
+        let pod = pod("a", status);
+        let recorded = Timeline { node_problem: "too old".into(), ..Timeline::default() };
         let want = [
             "committed - - the API server does not know the time",
             "bound 5.0 ms 5.0 ms to a",

@@ -79,8 +79,8 @@ fn pod_lines(report: &UsageReport, has_namespaces: bool, has_containers: bool) -
     for one in report.nodes.iter().flat_map(|node| &node.containers) {
         let names =
             [has_namespaces.then_some(&one.namespace), Some(&one.pod), has_containers.then_some(&one.container)];
-        let (sum, used) =
-            (sums.entry(names.into_iter().flatten().collect()).or_default(), one.used.unwrap_or_default());
+        let sum = sums.entry(names.into_iter().flatten().collect()).or_default();
+        let used = one.used.unwrap_or_default();
         sum.cpu_micros = sum.cpu_micros.saturating_add(used.cpu_micros);
         sum.memory_bytes = sum.memory_bytes.saturating_add(used.memory_bytes);
     }
@@ -123,7 +123,8 @@ mod tests {
             container("b", "y", amounts(2, 1)),
             container("a", "x", amounts(10, 30)),
         ];
-        let (used, capacity) = (amounts(500, 256), amounts(2_000, 512));
+        let used = amounts(500, 256);
+        let capacity = amounts(2_000, 512);
         let nodes = vec![
             NodeUsage { node: "two".into(), used, capacity, containers, ..NodeUsage::default() },
             NodeUsage { node: "one".into(), problem: "silent".into(), ..NodeUsage::default() },

@@ -310,7 +310,8 @@ mod tests {
 
     #[test]
     fn a_node_that_is_silent_or_cut_off_is_told() {
-        let (then, now) = (Time::from_unix(1_790_000_000, 0), Time::from_unix(1_790_000_060, 0));
+        let then = Time::from_unix(1_790_000_000, 0);
+        let now = Time::from_unix(1_790_000_060, 0);
         let trouble = |conditions: &[(&str, &str, &str)]| {
             let mut node = Node::default();
             for (kind, status, message) in conditions {

@@ -159,7 +159,8 @@ fn lack_of_address(Service { spec, status, .. }: Service) -> Option<String> {
 
 /// Whether the nodes drop the packets of all clients of a LoadBalancer, because no source range is an IPv4 range.
 fn allows_no_client(service: &Object) -> bool {
-    let (meta, content) = (service.meta(), ParsedContent::<Service>::of(service));
+    let meta = service.meta();
+    let content = ParsedContent::<Service>::of(service);
     let is_ours = content.value.spec.load_balancer_class.is_none() && service_traffic::other_proxy(meta).is_none();
     let is_ipv4 = |range: &&str| service_traffic::is_range(range) && !range.contains(':');
     let ranges = service_traffic::source_ranges(meta, &content);

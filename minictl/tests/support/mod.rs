@@ -47,7 +47,8 @@ pub async fn minictl_with_input(fake: &Fake, arguments: &[&str], input: &[u8]) -
     let mut command = command(&fake.url(), arguments);
     command.stdin(Stdio::piped());
     let mut child = command.spawn().expect("minictl starts");
-    let (mut stdin, input) = (child.stdin.take().expect("piped"), input.to_vec());
+    let mut stdin = child.stdin.take().expect("piped");
+    let input = input.to_vec();
     let words = arguments.join(" ");
     let pid = child.id();
     let waited = tokio::task::spawn_blocking(move || {

@@ -187,7 +187,8 @@ async fn no_request_fails_while_a_second_gateway_takes_over() {
 
 #[tokio::test]
 async fn a_draining_gateway_serves_open_connections_from_the_newest_table() {
-    let (a, b) = (Backend::start("a"), Backend::start("b"));
+    let a = Backend::start("a");
+    let b = Backend::start("b");
     let rows = |backend: &Backend| shop([route("/", web())], &[backend.address]);
     let mut gateway = Gateway::with_limits(&rows(&a), Limits { drain_idle: NEVER, ..Limits::default() }).await;
     let mut tunnel = websocket(gateway.http).await;

@@ -100,7 +100,8 @@ async fn only_a_harmless_request_is_repeated_after_a_close_without_an_answer() {
 
 #[tokio::test]
 async fn a_kept_connection_that_its_endpoint_has_closed_fails_no_request() {
-    let (a, b) = (Backend::start("a"), Backend::start("b"));
+    let a = Backend::start("a");
+    let b = Backend::start("b");
     let gateway = steady(&shop([route("/", web())], &[a.address, b.address])).await;
     assert_eq!(gateway.ask(get("/")).await.header("backend"), "a");
     let counts = Arc::clone(&a.counts);

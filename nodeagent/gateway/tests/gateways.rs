@@ -46,7 +46,9 @@ fn to(backend: &str) -> Route {
 
 #[tokio::test]
 async fn conditions_filters_and_weights_work() {
-    let (first, second, address) = (Backend::start("first"), Backend::start("second"), free_address());
+    let first = Backend::start("first");
+    let second = Backend::start("second");
+    let address = free_address();
     let http = listener("", Mode::Http, &[]);
     let with_header = |name: &str, value: &str| Route {
         conditions: Some(Box::new(Conditions {
@@ -110,7 +112,8 @@ async fn conditions_filters_and_weights_work() {
 
 #[tokio::test]
 async fn the_name_decides_who_ends_tls() {
-    let (backend, address) = (Backend::start("plain"), free_address());
+    let backend = Backend::start("plain");
+    let address = free_address();
     let [own, second, ended, of_pod] =
         [HOST, "second.test", "ended.test", "pod.test"].map(|host| certificate(host, host));
     let key = PrivateKeyDer::from_pem_slice(of_pod.key.as_bytes()).expect("PEM");

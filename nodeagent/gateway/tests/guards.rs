@@ -38,7 +38,8 @@ fn external() -> ExternalAuth {
 
 #[tokio::test]
 async fn the_guards_come_in_their_order() {
-    let (backend, auth) = (Backend::start("a"), Backend::start("auth"));
+    let backend = Backend::start("a");
+    let auth = Backend::start("auth");
     let gateway = Gateway::start(&[]).await;
     let mut guarded = Route {
         needs_https: true,
@@ -123,7 +124,8 @@ async fn a_password_opens_a_route_until_its_hash_changes() {
 
 #[tokio::test]
 async fn another_backend_decides_about_a_request() {
-    let (backend, auth) = (Backend::start("a"), Backend::start("auth"));
+    let backend = Backend::start("a");
+    let auth = Backend::start("auth");
     let guarded = |prefix, external| Route {
         guards: Guards { external: Some(external), ..Guards::default() },
         ..route(prefix, web())
@@ -218,7 +220,8 @@ async fn a_login_server_gets_its_method_and_the_true_host_and_sets_all_its_cooki
 
 #[tokio::test]
 async fn one_guard_may_be_enough_but_no_client_names_its_own_user() {
-    let (backend, auth) = (Backend::start("a"), Backend::start("auth"));
+    let backend = Backend::start("a");
+    let auth = Backend::start("auth");
     let any = |allowed| Guards { allowed: vec![range(allowed)], is_any_enough: true, ..Guards::default() };
     let logins = |allowed| Guards { basic: basic(&USERS), external: Some(external()), ..any(allowed) };
     let headers =

@@ -93,7 +93,8 @@ async fn only_named_origins_get_the_headers_of_cors() {
 
 #[tokio::test]
 async fn a_cookie_keeps_a_client_at_its_endpoint_at_every_gateway() {
-    let (a, b) = (Backend::start("a"), Backend::start("b"));
+    let a = Backend::start("a");
+    let b = Backend::start("b");
     let sticky = Sticky { name: "route".into(), path: "/".into(), max_age_s: Some(60), same_site: Some("Lax".into()) };
     let rows = |addresses: &[_]| shop([route("/", Forward { sticky: Some(sticky.clone()), ..web() })], addresses);
     let gateway = Gateway::start(&rows(&[a.address, b.address])).await;
@@ -113,7 +114,8 @@ async fn a_cookie_keeps_a_client_at_its_endpoint_at_every_gateway() {
 
 #[tokio::test]
 async fn a_canary_is_chosen_by_header_then_cookie_then_weight() {
-    let (old, new) = (Backend::start("old"), Backend::start("new"));
+    let old = Backend::start("old");
+    let new = Backend::start("new");
     let with_canary = |prefix, backend: &str, weight, header_value: Option<&str>| {
         let canary = Canary {
             source: "team/canary".into(),

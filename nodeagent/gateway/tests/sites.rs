@@ -71,7 +71,8 @@ async fn answers_over_tls_have_hsts_unless_the_app_sets_its_own() {
 
 #[tokio::test]
 async fn a_backend_ends_tls_itself_behind_the_guards_that_can_hold() {
-    let (plain, secure) = (Backend::start("plain"), Backend::start_with_tls("secure"));
+    let plain = Backend::start("plain");
+    let secure = Backend::start_with_tls("secure");
     let rows = |guards| {
         let whole = Route { guards, ..route("/", Forward { backend: "secure".into(), ..web() }) };
         [

@@ -26,7 +26,8 @@ async fn the_name_chooses_the_certificate_and_alpn_the_protocol() {
     let wildcard = certificate("a/wildcard", "*.wild.test");
     let names = ["unknown.test", "broken.test", "127.0.0.1"].map(String::from);
     let made = rcgen::generate_simple_self_signed(names).expect("a certificate");
-    let (chain, key) = (made.cert.pem(), made.signing_key.serialize_pem());
+    let chain = made.cert.pem();
+    let key = made.signing_key.serialize_pem();
     let default = minipod_routing::table::Certificate { name: "a/default".into(), chain, key };
     let broken = minipod_routing::table::Certificate { key: own.key.clone(), ..certificate("a/broken", "broken.test") };
     let mut rows = vec![

@@ -184,7 +184,8 @@ mod tests {
 
     #[test]
     fn whom_a_registry_gave_it_may_have_it() {
-        let (one, other) = (Digest::from_hash(&[1; 32]), Digest::from_hash(&[2; 32]));
+        let one = Digest::from_hash(&[1; 32]);
+        let other = Digest::from_hash(&[2; 32]);
         let pod_credentials = |registry: &str, password: &str| PodCredentials {
             registry: registry.into(),
             credentials: Credentials { user: "user".into(), password: password.into() },
@@ -193,8 +194,9 @@ mod tests {
             let pod_credentials = pod_credentials.clone();
             move |_: &str| vec![pod_credentials.clone()]
         };
-        let (right, wrong, elsewhere) =
-            (pod_credentials("r", "word"), pod_credentials("r", "other"), pod_credentials("s", "word"));
+        let right = pod_credentials("r", "word");
+        let wrong = pod_credentials("r", "other");
+        let elsewhere = pod_credentials("s", "word");
         let nothing = |_: &str| Vec::new();
         let mut access = Access::default();
         assert!(access.is_empty() && access.allows(&one, "r/a", nothing), "nobody has pulled it");
@@ -224,7 +226,8 @@ mod tests {
             registry: "r".into(),
             credentials: Credentials { user: "user".into(), password: password.into() },
         };
-        let (right, wrong) = (pod_credentials("word"), pod_credentials("other"));
+        let right = pod_credentials("word");
+        let wrong = pod_credentials("other");
         let mut access = Access::default();
         assert_eq!(
             access.layer_access(&image, "r/a", None),

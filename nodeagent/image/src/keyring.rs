@@ -103,7 +103,8 @@ fn covers_repository(scope: &str, repository: &str) -> bool {
         return name.starts_with(path) && port == image_port && host.eq_ignore_ascii_case(image_host);
     }
     let labels = |host: &str| -> Vec<String> { host.split('.').map(str::to_ascii_lowercase).collect() };
-    let (pattern, image_labels) = (labels(host), labels(image_host));
+    let pattern = labels(host);
+    let image_labels = labels(image_host);
     name.starts_with(path)
         && port == image_port
         && pattern.len() == image_labels.len()

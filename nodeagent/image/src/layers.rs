@@ -171,7 +171,8 @@ impl Layers {
         let in_use: HashSet<&str> = layers_of_images.iter().map(Digest::hex).collect();
         for entry in std::fs::read_dir(&self.dir).map_err(io_error("list", &self.dir))? {
             let entry = entry.map_err(io_error("list", &self.dir))?;
-            let (path, name) = (entry.path(), entry.file_name().to_string_lossy().into_owned());
+            let path = entry.path();
+            let name = entry.file_name().to_string_lossy().into_owned();
             if !path.is_dir() || in_use.contains(name.as_str()) {
                 continue;
             }

@@ -41,7 +41,8 @@ pub(super) fn archive(platforms: &[(&str, &str)]) -> Vec<u8> {
 fn an_image_for_other_machines_replaces_none_that_runs_here() {
     let dir = tempfile::tempdir().expect("tempdir");
     let store = store(dir.path());
-    let (own, foreign) = (archive(&[(architecture(), "")]), archive(&[("riscv64", "")]));
+    let own = archive(&[(architecture(), "")]);
+    let foreign = archive(&[("riscv64", "")]);
     load(&store, dir.path(), &foreign, "").expect("the name is free");
     load(&store, dir.path(), &own, "").expect("the right image takes the name");
     let error = load(&store, dir.path(), &foreign, "").expect_err("the name is taken");
@@ -51,7 +52,8 @@ fn an_image_for_other_machines_replaces_none_that_runs_here() {
 
 #[test]
 fn the_variant_for_all_processors_wins_in_any_order() {
-    let (own, baseline) = (architecture(), if architecture() == "arm64" { "v8" } else { "v1" });
+    let own = architecture();
+    let baseline = if architecture() == "arm64" { "v8" } else { "v1" };
     for platforms in
         [[(own, baseline), (own, "v9"), ("riscv64", "v1")], [("riscv64", "v1"), (own, "v9"), (own, baseline)]]
     {

@@ -194,7 +194,8 @@ mod tests {
             "://",
             " ",
         ];
-        let (mut random, mut good) = (fastrand::Rng::with_seed(5), 0);
+        let mut random = fastrand::Rng::with_seed(5);
+        let mut good = 0;
         for _ in 0..20_000 {
             let text: String = (0..random.u32(1..8)).map(|_| *random.choice(&parts).expect("some")).collect();
             let Ok(reference) = Reference::parse(&text) else { continue };

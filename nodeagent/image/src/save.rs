@@ -65,11 +65,15 @@ pub(super) fn names_for(record: &ImageRecord, reference: &str) -> BTreeSet<Strin
 /// # Errors
 /// [`ImageError::Io`] if a layer cannot be read, [`ImageError::Archive`] if the archive cannot be written.
 pub(super) fn save(images: &[ImageToSave<'_>], out: &mut impl Write) -> Result<(), ImageError> {
-    let (mut blobs, mut manifests, mut docker) = (Blobs::new(), Vec::new(), Vec::new());
+    let mut blobs = Blobs::new();
+    let mut manifests = Vec::new();
+    let mut docker = Vec::new();
     // Images can share layers. The digest and size of each layer are computed once.
     let mut measured: HashMap<&Path, (Digest, u64)> = HashMap::new();
     for ImageToSave { record, names, layers } in images {
-        let (mut descriptors, mut paths, mut diff_ids) = (Vec::new(), Vec::new(), Vec::new());
+        let mut descriptors = Vec::new();
+        let mut paths = Vec::new();
+        let mut diff_ids = Vec::new();
         for layer in layers {
             let (digest, bytes) = match measured.get(layer.as_path()) {
                 Some(known) => known.clone(),
@@ -127,7 +131,8 @@ type Blobs<'a> = BTreeMap<Digest, (u64, Blob<'a>)>;
 /// Adds a small blob. Returns its digest and size.
 fn add_blob(blobs: &mut Blobs<'_>, value: &Value) -> (Digest, u64) {
     let text = value.to_string().into_bytes();
-    let (digest, bytes) = (Digest::of(&text), text.len() as u64);
+    let digest = Digest::of(&text);
+    let bytes = text.len() as u64;
     blobs.insert(digest.clone(), (bytes, Blob::Text(text)));
     (digest, bytes)
 }

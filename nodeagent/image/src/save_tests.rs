@@ -15,7 +15,8 @@ use super::*;
 /// Describes every file in a directory: kind, mode, owner, time, size or link target, attributes and content, and which
 /// names are hard links to one file.
 fn everything(top: &Path) -> BTreeMap<String, String> {
-    let (mut all, mut open) = (BTreeMap::new(), vec![top.to_owned()]);
+    let mut all = BTreeMap::new();
+    let mut open = vec![top.to_owned()];
     let mut first_names: BTreeMap<u64, String> = BTreeMap::new();
     let mut paths = Vec::new();
     while let Some(path) = open.pop() {
@@ -47,7 +48,8 @@ fn everything(top: &Path) -> BTreeMap<String, String> {
 #[test]
 fn what_is_saved_is_what_was_loaded_for_us_and_for_others() {
     let dir = tempfile::tempdir().expect("tempdir");
-    let (first, second) = (dir.path().join("first"), dir.path().join("second"));
+    let first = dir.path().join("first");
+    let second = dir.path().join("second");
     let long = format!("{}/{}", "d".repeat(90), "f".repeat(90));
     let lower = tarball(&[
         (DIR, "etc/", ""),
@@ -88,7 +90,8 @@ fn what_is_saved_is_what_was_loaded_for_us_and_for_others() {
     let layers = |store: &ImageStore, record: &ImageRecord| -> Vec<_> {
         store.lower_dirs(record).iter().map(|layer| everything(layer)).collect()
     };
-    let (before, after) = (layers(&here, &loaded), layers(&there, &again));
+    let before = layers(&here, &loaded);
+    let after = layers(&there, &again);
     // The uppermost layer is the generated one, because the layer below it has no entry for /etc.
     assert!(before[2].len() > 10 && before[1].values().any(|facts| facts.contains("Some([121])")), "{before:#?}");
     assert_eq!(before, after);

@@ -25,7 +25,8 @@ pub fn credentials<'a>(
     pod: &Pod,
     data_of: impl Fn(&str) -> Option<&'a BTreeMap<String, Vec<u8>>>,
 ) -> (Keyring, Vec<String>) {
-    let (mut all, mut problems) = (Keyring::default(), Vec::new());
+    let mut all = Keyring::default();
+    let mut problems = Vec::new();
     for secret in pod.spec.iter().flat_map(|spec| &spec.image_pull_secrets) {
         match data_of(&secret.name).map_or(Err("not found".to_owned()), read) {
             Ok(credentials) => all.append(credentials),

@@ -68,7 +68,8 @@ impl<R: Read> Tar<R> {
 
     /// Reads the next entry. Skips the rest of the current one.
     pub(super) fn next(&mut self) -> Result<Option<Entry>, ImageError> {
-        let (mut extra, mut header_budget) = (ExtendedHeaders::default(), self.max_header);
+        let mut extra = ExtendedHeaders::default();
+        let mut header_budget = self.max_header;
         loop {
             let Some(header) = self.header()? else {
                 return if extra.is_empty() {

@@ -269,7 +269,8 @@ fn what_crane_and_kaniko_save_is_a_docker_archive() {
     let layer = tarball(&[(FILE, "a", "a")]);
     let config = format!(r#"{{"rootfs":{{"diff_ids":["{}"]}}}}"#, sha(&layer));
     let packed = gzip(&layer);
-    let (config_name, layer_name) = (sha(config.as_bytes()).to_string(), format!("{}.tar.gz", sha(&packed).hex()));
+    let config_name = sha(config.as_bytes()).to_string();
+    let layer_name = format!("{}.tar.gz", sha(&packed).hex());
     let manifest = format!(r#"[{{"Config":"{config_name}","RepoTags":["r.io/app:1"],"Layers":["{layer_name}"]}}]"#);
     let mut tar = Builder::new(Vec::new());
     for (name, bytes) in [
@@ -525,7 +526,8 @@ fn an_image_on_its_way_holds_up_nothing_else() {
         let archive = oci(&[tarball(&[(FILE, "a", content)])], keep);
         load(&store, dir.path(), &archive, name).expect("load").remove(0)
     };
-    let (used, unused) = (image("1", "minipod.local/used"), image("2", "minipod.local/unused"));
+    let used = image("1", "minipod.local/used");
+    let unused = image("2", "minipod.local/unused");
     // The layer's file is a pipe, so that the test decides when its content arrives.
     let layer = tarball(&[(FILE, "slow", "x")]);
     let layout = dir.path().join("layout");
@@ -533,12 +535,14 @@ fn an_image_on_its_way_holds_up_nothing_else() {
     let pipe = layout.join("blobs/sha256").join(sha(&layer).hex());
     fs::remove_file(&pipe).expect("removed");
     nix::unistd::mkfifo(&pipe, nix::sys::stat::Mode::S_IRWXU).expect("a pipe");
-    let (here, options) = (store.clone(), LoadOptions { name: Some("slow".to_owned()), ..LoadOptions::default() });
+    let here = store.clone();
+    let options = LoadOptions { name: Some("slow".to_owned()), ..LoadOptions::default() };
     let loading = std::thread::spawn(move || here.load(&layout, &options));
     let mut feed = fs::File::options().write(true).open(&pipe).expect("the load reads it");
 
     let (done, all) = mpsc::channel();
-    let (here, path) = (store.clone(), dir.path().to_owned());
+    let here = store.clone();
+    let path = dir.path().to_owned();
     std::thread::spawn(move || {
         let say = |what: &str| done.send(what.to_owned()).expect("somebody listens");
         for name in ["minipod.local/used", "minipod.local/other"] {
@@ -582,7 +586,8 @@ fn a_clock_that_was_ahead_keeps_no_image() {
 fn nothing_stays_of_an_archive_with_one_bad_layer() {
     let dir = tempfile::tempdir().expect("tempdir");
     let store = store(dir.path());
-    let (good, bad) = (tarball(&[(FILE, "a", "a")]), tarball(&[(FILE, "../a", "a")]));
+    let good = tarball(&[(FILE, "a", "a")]);
+    let bad = tarball(&[(FILE, "../a", "a")]);
     load(&store, dir.path(), &oci(&[good.clone(), bad.clone()], keep), "x").expect_err("refused");
     assert_eq!(names(&dir.path().join("layers")), [""; 0]);
     let image = load(&store, dir.path(), &oci(std::slice::from_ref(&good), keep), "x").expect("load").remove(0);

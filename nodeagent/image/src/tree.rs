@@ -118,7 +118,8 @@ impl Dir {
             Err(error) if is_missing_or_no_dir(&error) => {}
             result => return Ok((result?, 0)),
         }
-        let (mut dir, mut created_dirs) = (self.open(b"")?, 0);
+        let mut dir = self.open(b"")?;
+        let mut created_dirs = 0;
         for name in path.split(|b| *b == b'/') {
             let found = dir.kind_of(name)?;
             if found == EntryKind::Whiteout {
@@ -145,7 +146,10 @@ impl Dir {
     pub(super) fn resolve_links(&self, path: &[u8]) -> io::Result<(Vec<u8>, u64)> {
         // The names are in reverse order, because the loop pops them from the end.
         let names = |path: &[u8]| path.split(|byte| *byte == b'/').rev().map(<[u8]>::to_vec).collect::<Vec<_>>();
-        let (mut remaining, mut resolved, mut links, mut lookups) = (names(path), Vec::new(), 0, 0);
+        let mut remaining = names(path);
+        let mut resolved = Vec::new();
+        let mut links = 0;
+        let mut lookups = 0;
         while let Some(name) = remaining.pop() {
             lookups += 1;
             match name.as_slice() {
@@ -297,7 +301,8 @@ impl Dir {
 
     /// Sets the owner and time of a symlink or pipe, and with `has_mode` its permissions.
     pub(super) fn set_meta_of(&self, name: &[u8], meta: &Meta<'_>, has_mode: bool) -> io::Result<()> {
-        let (uid, gid) = (Some(Uid::from_raw(meta.uid)), Some(Gid::from_raw(meta.gid)));
+        let uid = Some(Uid::from_raw(meta.uid));
+        let gid = Some(Gid::from_raw(meta.gid));
         fchownat(&self.0, name, uid, gid, AtFlags::AT_SYMLINK_NOFOLLOW)?;
         if has_mode {
             // With `O_PATH` the pipe is opened for neither reading nor writing, so this does not block. `O_NOFOLLOW`

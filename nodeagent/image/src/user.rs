@@ -62,7 +62,8 @@ pub(super) fn resolve(text: &str, passwd: &str, group: &str) -> Result<ResolvedU
 fn group_lines(group: &str) -> impl Iterator<Item = (&str, u32, &str)> {
     group.lines().filter_map(|line| {
         let mut fields = line.split(':');
-        let (name, gid) = (fields.next()?, fields.nth(1)?);
+        let name = fields.next()?;
+        let gid = fields.nth(1)?;
         Some((name, gid.parse().ok()?, fields.next().unwrap_or_default()))
     })
 }

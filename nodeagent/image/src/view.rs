@@ -69,7 +69,8 @@ impl View {
 
     /// Follows a path up to its end, or to the first symlink or `..`.
     fn walk(&self, path: &Path) -> io::Result<PathStep> {
-        let (mut current, mut dirs) = (PathBuf::new(), None::<Vec<Dir>>);
+        let mut current = PathBuf::new();
+        let mut dirs = None::<Vec<Dir>>;
         let mut names = path.components();
         for _ in 0..MAX_NAMES {
             let name = match names.next() {

@@ -162,11 +162,13 @@ pub(super) fn exists(path: &Path) -> bool {
 /// The last lines of a log that nobody writes any more, about `max_bytes` at most. Also returns whether earlier lines
 /// are missing.
 pub(super) fn end_of(path: &Path, max_bytes: u64) -> io::Result<(Vec<u8>, bool)> {
-    let (mut end, mut is_cut) = (Vec::new(), false);
+    let mut end = Vec::new();
+    let mut is_cut = false;
     // `open_files` waits for a missing file.
     let files = if path.exists() || rotated_name(path, 1).exists() { open_files(path)? } else { Vec::new() };
     for (file, _) in files {
-        let (length, room) = (file.metadata()?.len(), max_bytes.saturating_sub(end.len() as u64));
+        let length = file.metadata()?.len();
+        let room = max_bytes.saturating_sub(end.len() as u64);
         // One more byte shows whether the first line is whole.
         let start = length.saturating_sub(room.saturating_add(1));
         let mut part = vec![0; usize::try_from(length - start).map_err(io::Error::other)?];
@@ -198,7 +200,8 @@ fn open_files(path: &Path) -> io::Result<Vec<(File, FileId)>> {
     let mut absent = 0;
     for _ in 0..MAX_LISTINGS {
         let mut files: Vec<(File, FileId)> = Vec::new();
-        let (mut newest, mut missing) = (None, 0);
+        let mut newest = None;
+        let mut missing = 0;
         for number in 0..=MAX_ROTATED {
             let file = match File::open(rotated_name(path, number)) {
                 Err(error) if error.kind() == ErrorKind::NotFound && missing == 0 => {
@@ -281,7 +284,9 @@ fn start_of_tail(file: &File, lines: u64) -> io::Result<(u64, u64)> {
         return Ok((length, 0));
     }
     let mut buffer = vec![0; BLOCK_BYTES + HEAD_BYTES];
-    let (mut found, mut end, mut start) = (0, length, length);
+    let mut found = 0;
+    let mut end = length;
+    let mut start = length;
     while end > 0 {
         let begin = end.saturating_sub(BLOCK_BYTES as u64);
         let size = usize::try_from(end - begin).unwrap_or(BLOCK_BYTES);

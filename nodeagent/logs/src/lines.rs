@@ -27,7 +27,9 @@ impl<'a> Entry<'a> {
     /// `None` if the line does not have this format.
     pub(super) fn parse(line: &'a [u8]) -> Option<Self> {
         let mut parts = line.splitn(4, |byte| *byte == b' ');
-        let (time, stream, tag) = (parts.next()?, parts.next()?, parts.next()?);
+        let time = parts.next()?;
+        let stream = parts.next()?;
+        let tag = parts.next()?;
         let is_stderr = match stream {
             b"stdout" => false,
             b"stderr" => true,

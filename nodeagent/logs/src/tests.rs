@@ -243,7 +243,8 @@ async fn no_line_is_lost_or_repeated_while_files_are_rotated() {
         let follow = LogOptions { follow: true, ..LogOptions::default() };
         let over = async move { ended.await.unwrap_or_default() };
         let follower = tokio::spawn(read_log(log.clone(), follow, over).collect::<Vec<_>>());
-        let (path, count) = (log.clone(), written.clone());
+        let path = log.clone();
+        let count = written.clone();
         let writer = std::thread::spawn(move || {
             for file in 0..95_u32 {
                 let mut open = OpenOptions::new().create(true).append(true).open(&path).expect("open");

@@ -200,7 +200,8 @@ pub fn resolv_conf(input: &DnsInput<'_>) -> ResolvConf {
     let mut out = match input.policy {
         DnsPolicy::None => DnsSettings::default(),
         _ if cluster && !input.cluster_dns.is_empty() => {
-            let (domain, namespace) = (input.cluster_domain, input.namespace);
+            let domain = input.cluster_domain;
+            let namespace = input.namespace;
             let mut searches = vec![format!("{namespace}.svc.{domain}"), format!("svc.{domain}"), domain.to_owned()];
             searches.extend(node.searches);
             let nameservers = input.cluster_dns.iter().map(ToString::to_string).collect();

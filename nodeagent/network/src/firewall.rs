@@ -109,7 +109,8 @@ fn check_nft(version: io::Result<String>, try_sample: impl FnOnce() -> io::Resul
 /// # Errors
 /// An error of nft. The old rules stay then.
 pub(super) fn apply(config: &NetConfig, wanted: &RuleInputs) -> io::Result<()> {
-    let (table, has_ipv6) = (table_name(&config.bridge), Path::new(IPV6).exists());
+    let table = table_name(&config.bridge);
+    let has_ipv6 = Path::new(IPV6).exists();
     let rules = rules(config, wanted, has_ipv6);
     // A chain of another release may have another hook, which only a new table can change.
     nft(&rules).or_else(|_| nft(&(delete_table(&table) + &delete_ipv6_table(&table, has_ipv6) + &rules)))?;
@@ -199,7 +200,9 @@ fn delete_ipv6_table(table: &str, has_ipv6: bool) -> String {
 fn rules(config: &NetConfig, wanted: &RuleInputs, has_ipv6: bool) -> String {
     let RuleInputs { cluster, forwards, nodes, api } = wanted;
     let api = api.map(|api| api_chains(api, &config.bridge)).unwrap_or_default();
-    let (bridge, pods, table) = (&config.bridge, config.pod_cidr, table_name(&config.bridge));
+    let bridge = &config.bridge;
+    let pods = config.pod_cidr;
+    let table = table_name(&config.bridge);
     let beyond = cluster.map_or_else(String::new, |cidr| format!("ip daddr != {cidr} "));
     let ports: String = forwards.iter().map(port_rule).collect();
     let forwarding = if forwards.is_empty() {
@@ -240,7 +243,8 @@ fn rules(config: &NetConfig, wanted: &RuleInputs, has_ipv6: bool) -> String {
 "#
         )
     };
-    let (mut tunnel, mut ipv6) = (String::new(), delete_ipv6_table(&table, has_ipv6));
+    let mut tunnel = String::new();
+    let mut ipv6 = delete_ipv6_table(&table, has_ipv6);
     if let Some(peers) = set_of(&nodes.tunnel_peers) {
         tunnel = guard(&format!("ip saddr != {peers} "));
         if has_ipv6 {
@@ -298,7 +302,8 @@ flush table ip {table}
 /// `server` may have no route back to it. So `api_postrouting` replaces the source address.
 fn api_chains(ApiForward { service, server, .. }: ApiForward, bridge: &str) -> String {
     let to = |address: SocketAddrV4| format!("ip daddr {} tcp dport {}", address.ip(), address.port());
-    let (to_service, to_server) = (to(service), to(server));
+    let to_service = to(service);
+    let to_server = to(server);
     format!(
         r#"    chain api_prerouting {{
         type nat hook prerouting priority dstnat; policy accept;

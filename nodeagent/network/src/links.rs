@@ -244,7 +244,9 @@ impl Hop {
     /// Reads the answer to [`look_up_route`]. `None` if it names no link.
     pub(super) fn of(answer: &RouteNetlinkMessage) -> Option<Self> {
         let RouteNetlinkMessage::NewRoute(route) = answer else { return None };
-        let (mut link, mut via_router, mut source) = (None, false, None);
+        let mut link = None;
+        let mut via_router = false;
+        let mut source = None;
         for attribute in &route.attributes {
             match attribute {
                 RouteAttribute::Oif(index) => link = Some(*index),

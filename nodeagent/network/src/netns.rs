@@ -56,7 +56,8 @@ impl Netns {
     /// When the kernel cannot read the file's attributes.
     pub fn is(&self, other: &Self) -> io::Result<bool> {
         // A namespace is a file in nsfs. All descriptors of it have the same device and inode number (ioctl_ns(2)).
-        let (own, its) = (fstat(&self.fd)?, fstat(&other.fd)?);
+        let own = fstat(&self.fd)?;
+        let its = fstat(&other.fd)?;
         Ok((own.st_dev, own.st_ino) == (its.st_dev, its.st_ino))
     }
 

@@ -270,7 +270,8 @@ impl Network {
     /// The UDP ports of the tunnel and of WireGuard, and the ports of the node that are forwarded to pods. In a plain
     /// cluster, a Service may have WireGuard's port.
     pub(super) fn own_ports(&self) -> (Vec<u16>, Vec<PortForward>) {
-        let (config, state) = (&self.shared.config, self.shared.lock());
+        let config = &self.shared.config;
+        let state = self.shared.lock();
         let wireguard_port = state.node_rules.encryption.as_ref().map(|_| config.wireguard_port);
         (wireguard_port.into_iter().chain([config.tunnel_port]).collect(), state.ports.all())
     }

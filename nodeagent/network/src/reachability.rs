@@ -249,7 +249,8 @@ mod tests {
     #[test]
     fn two_nodes_meet_in_the_tunnel() {
         for late in 0..24 {
-            let (mut a, mut b) = (one(&[]), one(&[]));
+            let mut a = one(&[]);
+            let mut b = one(&[]);
             let tunnelled = |side: &ProbedNodes| !side.tunnelled().is_empty();
             for round in 0..60 {
                 let answer =

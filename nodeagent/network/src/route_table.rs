@@ -135,7 +135,11 @@ fn parse(answer: &RouteNetlinkMessage) -> Option<(RouteKey, AgentRoute)> {
     }
     let destination = Cidr { base: Ipv4Addr::UNSPECIFIED, prefix: header.destination_prefix_length };
     let mut key = RouteKey { table: header.table.into(), destination, metric: 0 };
-    let (mut via, mut link, mut source, mut ends, mut mtu) = (None, None, None, None, None);
+    let mut via = None;
+    let mut link = None;
+    let mut source = None;
+    let mut ends = None;
+    let mut mtu = None;
     for attribute in attributes {
         match attribute {
             RouteAttribute::Destination(RouteAddress::Inet(ip)) => key.destination.base = *ip,
@@ -164,7 +168,8 @@ fn mtu_of(metric: &RouteMetric) -> Option<u32> {
 
 /// The receiver and the sender of the outer packets.
 fn tunnel_ends(options: &[RouteLwTunnelEncap]) -> Option<(Ipv4Addr, Option<Ipv4Addr>)> {
-    let (mut to, mut from) = (None, None);
+    let mut to = None;
+    let mut from = None;
     for attribute in options {
         match attribute {
             RouteLwTunnelEncap::Ip(RouteIpTunnel::Destination(ip)) => to = Some(*ip),

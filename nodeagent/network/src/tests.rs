@@ -107,7 +107,8 @@ fn talk(from: &Netns, to: &Netns, ip: Ipv4Addr) {
 fn two_pods_reach_each_other() {
     on_a_node(|dir| {
         let network = open(dir);
-        let (a, b) = (netns(), netns());
+        let a = netns();
+        let b = netns();
         let pod_a = network.attach("uid-a", &a, &[]).expect("attach a");
         let pod_b = network.attach("uid-b", &b, &[]).expect("attach b");
         assert_eq!(pod_a.ip, Ipv4Addr::new(10, 99, 0, 2));
@@ -153,7 +154,9 @@ fn attach_again_changes_nothing() {
 fn a_new_sandbox_keeps_the_address() {
     on_a_node(|dir| {
         let network = open(dir);
-        let (old, new, other) = (netns(), netns(), netns());
+        let old = netns();
+        let new = netns();
+        let other = netns();
         let first = network.attach("uid-a", &old, &[]).expect("attach");
         let second = network.attach("uid-a", &new, &[]).expect("attach the new namespace while the old one lives");
         assert_eq!(first, second);
@@ -196,7 +199,8 @@ fn a_pod_that_goes_leaves_nothing() {
 fn a_namespace_that_is_held_loses_its_veth() {
     on_a_node(|dir| {
         let network = open(dir);
-        let (a, b) = (netns(), netns());
+        let a = netns();
+        let b = netns();
         network.attach("uid-a", &a, &[]).expect("attach");
         network.detach("uid-a").expect("detach");
         network.attach("uid-b", &b, &[]).expect("attach");
@@ -317,7 +321,8 @@ fn nodes_reach_each_others_pods_with_masquerade_beyond() {
             .run(|| Network::open(NetConfig { cluster_cidr: cluster, ..config(&dir.join("b"), "10.99.1.0/24") }))
             .expect("enter")
             .expect("the same bridge name in another namespace");
-        let (a, b) = (netns(), netns());
+        let a = netns();
+        let b = netns();
         let pod_a = here.attach("uid-a", &a, &[]).expect("attach");
         let pod_b = there.attach("uid-b", &b, &[]).expect("attach over there");
         assert_eq!(pod_b.ip, Ipv4Addr::new(10, 99, 1, 2));
@@ -381,7 +386,8 @@ fn nft(rules: &str) {
 #[test]
 fn nodes_that_share_no_link_reach_each_others_pods() {
     on_a_node(|dir| {
-        let (router, other) = (netns(), netns());
+        let router = netns();
+        let other = netns();
         wire(("up0", "192.168.1.2/24"), ("west", "192.168.1.1/24"), &router);
         router
             .run(|| {
@@ -399,7 +405,8 @@ fn nodes_that_share_no_link_reach_each_others_pods() {
         };
         let here = Network::open(config("a", "10.99.0.0/24")).expect("a network");
         let there = other.run(|| Network::open(config("b", "10.99.1.0/24"))).expect("enter").expect("a network");
-        let (a, b) = (netns(), netns());
+        let a = netns();
+        let b = netns();
         let pod_a = here.attach("uid-a", &a, &[]).expect("attach");
         let pod_b = there.attach("uid-b", &b, &[]).expect("attach over there");
         let to = |cidr: &str, via: [u8; 4]| NodeRoute { pod_cidr: range(cidr), via: via.into() };
@@ -506,7 +513,8 @@ fn pods_reach_each_other_where_the_network_drops_their_packets() {
             scope.spawn(|| other.run(|| settle(&there)).expect("enter"));
             settle(&here);
         });
-        let (a, b) = (netns(), netns());
+        let a = netns();
+        let b = netns();
         let pod_a = here.attach("uid-a", &a, &[]).expect("attach");
         let pod_b = there.attach("uid-b", &b, &[]).expect("attach over there");
         assert_eq!(source_seen(&a, &b, pod_b.ip), IpAddr::V4(pod_a.ip));
@@ -525,7 +533,8 @@ fn pods_reach_each_other_where_the_network_drops_their_packets() {
 #[test]
 fn a_node_with_two_addresses_reaches_others_pods() {
     on_a_node(|dir| {
-        let (router, other) = (netns(), netns());
+        let router = netns();
+        let other = netns();
         let here = Netns::at(Path::new("/proc/thread-self/ns/net")).expect("this node's namespace");
         wire(("up0", "192.168.1.2/24"), ("west", "192.168.1.1/24"), &router);
         router
@@ -549,11 +558,13 @@ fn a_node_with_two_addresses_reaches_others_pods() {
             node_ip: Some(IpAddr::from(node_ip)),
             ..config(&dir.join(name), own)
         };
-        let (ip_a, ip_b) = ([192, 168, 1, 2], [192, 168, 2, 2]);
+        let ip_a = [192, 168, 1, 2];
+        let ip_b = [192, 168, 2, 2];
         let network_a = Network::open(config("a", "10.99.0.0/24", ip_a)).expect("a network");
         let network_b = other.run(|| Network::open(config("b", "10.99.1.0/24", ip_b))).expect("enter");
         let network_b = network_b.expect("a network");
-        let (a, b) = (netns(), netns());
+        let a = netns();
+        let b = netns();
         let pod_a = network_a.attach("uid-a", &a, &[]).expect("attach");
         let pod_b = network_b.attach("uid-b", &b, &[]).expect("attach over there");
         let to = |range: &str, via: [u8; 4]| NodeRoute { pod_cidr: range.parse().expect("a range"), via: via.into() };
@@ -626,7 +637,8 @@ fn node_ports_get_through_the_machines_own_rules_to_other_nodes() {
     use minipod_proto::v1::service_route::{Endpoint, Port};
 
     on_a_node(|dir| {
-        let (client, backend) = (netns(), netns());
+        let client = netns();
+        let backend = netns();
         wire(("up0", "192.168.77.1/24"), ("up0", "192.168.77.2/24"), &client);
         wire(("up1", "192.168.78.1/24"), ("up0", "192.168.78.2/24"), &backend);
         client.run(|| ip(&["route", "add", "default", "via", "192.168.77.1"])).expect("enter");
@@ -677,7 +689,9 @@ fn a_load_balancer_accepts_only_its_source_ranges() {
     use minipod_proto::v1::service_route::{Endpoint, LimitedBalancer, Port};
 
     on_a_node(|dir| {
-        let (friend, stranger, pod) = (netns(), netns(), netns());
+        let friend = netns();
+        let stranger = netns();
+        let pod = netns();
         wire(("up0", "192.168.77.1/24"), ("up0", "192.168.77.2/24"), &friend);
         wire(("up1", "192.168.78.1/24"), ("up0", "192.168.78.2/24"), &stranger);
         for (client, node) in [(&friend, "192.168.77.1"), (&stranger, "192.168.78.1")] {
@@ -761,7 +775,8 @@ fn ports_of_the_node_lead_to_pods() {
     on_a_node(|dir| {
         let network = open(dir);
         assert!(Command::new("ip").args(["link", "set", "lo", "up"]).status().expect("run ip").success());
-        let (a, b) = (netns(), netns());
+        let a = netns();
+        let b = netns();
         let mapping = |protocol, host_ip, host_port| PortMapping { protocol, host_ip, host_port, port: 8080 };
         let gateway = Ipv4Addr::new(10, 99, 0, 1);
         let mappings = [
@@ -857,7 +872,8 @@ fn who_has_sent_while_the_rules_were_gone_reaches_the_pod_once_they_are_back() {
     on_a_node(|dir| {
         let network = open(dir);
         ip(&["link", "set", "lo", "up"]);
-        let (netns, gateway) = (netns(), Ipv4Addr::new(10, 99, 0, 1));
+        let netns = netns();
+        let gateway = Ipv4Addr::new(10, 99, 0, 1);
         let mapping = PortMapping { protocol: Protocol::Udp, host_ip: None, host_port: 53, port: 5353 };
         let pod = network.attach("uid-a", &netns, &[mapping]).expect("attach");
         let socket = netns.run(|| std::net::UdpSocket::bind((pod.ip, 5353))).expect("enter").expect("bind");
@@ -882,7 +898,8 @@ fn who_has_sent_while_the_rules_were_gone_reaches_the_pod_once_they_are_back() {
 fn exhaustion_is_an_error_and_ends() {
     on_a_node(|dir| {
         let network = Network::open(config(dir, "10.99.0.0/30")).expect("a network");
-        let (a, b) = (netns(), netns());
+        let a = netns();
+        let b = netns();
         network.attach("uid-a", &a, &[]).expect("the only address");
         let error = network.attach("uid-b", &b, &[]).expect_err("there is one address");
         assert!(matches!(error, NetError::Exhausted { size: 1, .. }), "{error}");
@@ -935,7 +952,8 @@ fn many_pods_at_once_and_their_time() {
         let failed = AtomicBool::new(false);
         thread::scope(|scope| {
             for (n, space) in spaces[20..].iter().enumerate() {
-                let (network, failed) = (&network, &failed);
+                let network = &network;
+                let failed = &failed;
                 scope.spawn(move || {
                     if let Err(error) = network.attach(&format!("many-{n}"), space, &[]) {
                         println!("{error}");

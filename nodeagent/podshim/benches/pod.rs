@@ -118,7 +118,8 @@ fn exec_and_logs() {
         let path = pod.data.path().join("bench.log").to_string_lossy().into_owned();
         // Three rotated files, as an agent would configure.
         spec.log = Some(LogSpec { path, max_bytes: 64 << 20, max_files: 3 });
-        let (at, cpu) = (Instant::now(), cpu_s(pod.shim.id()));
+        let at = Instant::now();
+        let cpu = cpu_s(pod.shim.id());
         pod.start(spec);
         assert_eq!(pod.agent.ended(&name).exit_code, 0);
         let megabytes = (text.len() * rounds) as f64 / 1e6;

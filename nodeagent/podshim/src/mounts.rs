@@ -39,7 +39,8 @@ pub fn open_tree(dir: BorrowedFd<'_>, path: &CStr, recursive: bool) -> Result<Tr
 /// The system's error.
 pub fn attach(tree: impl AsFd, target: impl AsFd) -> Result<()> {
     let flags = libc::MOVE_MOUNT_F_EMPTY_PATH | libc::MOVE_MOUNT_T_EMPTY_PATH;
-    let (from, to) = (tree.as_fd().as_raw_fd(), target.as_fd().as_raw_fd());
+    let from = tree.as_fd().as_raw_fd();
+    let to = target.as_fd().as_raw_fd();
     // SAFETY: both paths are static, empty C strings.
     Errno::result(unsafe { libc::syscall(libc::SYS_move_mount, from, c"".as_ptr(), to, c"".as_ptr(), flags) })?;
     Ok(())

@@ -82,7 +82,8 @@ unsafe extern "C" {
 fn release_pages(from: usize, to: usize) {
     let Ok(Some(page_bytes)) = sysconf(SysconfVar::PAGE_SIZE) else { return };
     let Ok(page_bytes) = usize::try_from(page_bytes) else { return };
-    let (from, to) = (from.next_multiple_of(page_bytes), to / page_bytes * page_bytes);
+    let from = from.next_multiple_of(page_bytes);
+    let to = to / page_bytes * page_bytes;
     if from < to {
         // SAFETY: each caller explains why the content of these pages is not needed.
         unsafe { libc::madvise(std::ptr::with_exposed_provenance_mut(from), to - from, libc::MADV_DONTNEED) };
@@ -337,7 +338,8 @@ pub fn set_user(uid: u32, gid: u32, groups: &[u32]) -> Result<()> {
 /// CAP_DAC_OVERRIDE at this change, so the function restores them.
 pub fn act_as(id: u32) -> Result<()> {
     let (effective, permitted, inheritable) = capabilities()?;
-    let (user, group) = (Uid::from_raw(id), Gid::from_raw(id));
+    let user = Uid::from_raw(id);
+    let group = Gid::from_raw(id);
     setfsgid(group);
     setfsuid(user);
     // These calls return the previous id and no error. So call them again to check the change.
@@ -357,7 +359,8 @@ pub fn load_seccomp(filter: &[u8]) -> Result<()> {
         .chunks_exact(size)
         .filter_map(|chunk| {
             let [c0, c1, jt, jf, k0, k1, k2, k3] = *chunk.first_chunk::<8>()?;
-            let (code, k) = (u16::from_ne_bytes([c0, c1]), u32::from_ne_bytes([k0, k1, k2, k3]));
+            let code = u16::from_ne_bytes([c0, c1]);
+            let k = u32::from_ne_bytes([k0, k1, k2, k3]);
             Some(libc::sock_filter { code, jt, jf, k })
         })
         .collect();

@@ -57,7 +57,9 @@ fn namespaces_are_shared_as_the_sandbox_says() {
         let names = ["net", "ipc", "uts", "pid", "mnt", "cgroup"];
         names.iter().enumerate().map(|(at, name)| (same(at), nodes(at, name))).collect::<Vec<_>>()
     };
-    let (shared, own, host) = ((true, false), (false, false), (true, true));
+    let shared = (true, false);
+    let own = (false, false);
+    let host = (true, true);
     assert_eq!(seen(SandboxSpec::default()), [shared, shared, shared, own, own, own]);
     let pids = SandboxSpec { share_pid: true, ..SandboxSpec::default() };
     assert_eq!(seen(pids), [shared, shared, shared, shared, own, own]);
@@ -486,12 +488,14 @@ fn a_part_that_is_exchanged_for_a_link_meanwhile_shows_nothing_of_the_node() {
     std::thread::scope(|scope| {
         // Another container of the pod could do this.
         scope.spawn(|| {
-            let (part, link) = (volume.join("part"), volume.join("link"));
+            let part = volume.join("part");
+            let link = volume.join("link");
             std::os::unix::fs::symlink(&secret, &link).expect("link");
             fs::create_dir_all(part.join("deep")).expect("make");
             let text =
                 |path: &std::path::Path| std::ffi::CString::new(path.as_os_str().as_encoded_bytes()).expect("path");
-            let (part, link) = (text(&part), text(&link));
+            let part = text(&part);
+            let link = text(&link);
             while !done.load(Ordering::Relaxed) {
                 let _ = nix::fcntl::renameat2(
                     nix::fcntl::AT_FDCWD,
@@ -526,7 +530,8 @@ fn mounts_below_a_volume() {
     use nix::mount::{MntFlags, MsFlags, mount, umount2};
     let mut pod = Pod::new();
     let volume = pod.data.path().join("volume");
-    let (below, later) = (volume.join("below"), volume.join("later"));
+    let below = volume.join("below");
+    let later = volume.join("later");
     fs::create_dir_all(&below).expect("make");
     fs::create_dir_all(&later).expect("make");
     let none = None::<&str>;

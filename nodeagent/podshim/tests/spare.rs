@@ -22,7 +22,8 @@ fn a_spare_that_is_called_is_the_pods_supervisor() {
     };
     // The reserved memory for a pod's command line must not be visible.
     assert_eq!(command_line(), ["--spare"]);
-    let (path, root) = (dir.path().to_string_lossy(), format!("minipod-test-spare-{}", std::process::id()));
+    let path = dir.path().to_string_lossy();
+    let root = format!("minipod-test-spare-{}", std::process::id());
     let pause = pause();
     let words = ["--dir", &*path, "--uid", "pod-called", "--cgroup-root", &root, "--pause", &*pause.to_string_lossy()];
     spare.call(dir.path(), &words);

@@ -147,7 +147,8 @@ fn volumes_show_the_ids_that_the_pod_knows() {
         fs::set_permissions(&path, fs::Permissions::from_mode(0o777)).expect("mode");
         path
     };
-    let (disk, memory) = (place("disk"), place("memory"));
+    let disk = place("disk");
+    let memory = place("memory");
     // On disk, the file belongs to id 1000. The memory volume already belongs to the node's ids of the pod.
     fs::write(disk.join("old"), "x").expect("write");
     std::os::unix::fs::chown(disk.join("old"), Some(1000), Some(1000)).expect("chown");

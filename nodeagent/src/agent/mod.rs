@@ -160,8 +160,8 @@ impl Agent {
         let settings = node_settings(config, leases.features());
         let known = KnownServers::load(paths.api_servers());
         let network = Arc::new(NodeNetwork::new(net_config(config, &settings, &known), paths.pod_cidr()));
-        let (rules, dns) =
-            (ServiceRules::new(&config.bridge, &name), DnsProcess::new(paths.clone(), config.resolv_conf.clone()));
+        let rules = ServiceRules::new(&config.bridge, &name);
+        let dns = DnsProcess::new(paths.clone(), config.resolv_conf.clone());
         let freezer = recover_claims(&paths, config);
         let sleep = Arc::new(NodeSleep::new(&config.bridge, freezer.clone()));
         let services = Arc::new(NodeServices::load(network.clone(), paths.network_rules(), rules, dns, sleep.clone()));
@@ -395,7 +395,8 @@ fn create_dirs(paths: &Paths) -> Result<(), FileError> {
     }
     // The directory of a volume claim is writable for everybody, because its containers can have any user id. So only
     // root may enter the parent directory. Otherwise all users of the node could change the claims' data.
-    let (claims, only_root) = (paths.claims(), std::fs::Permissions::from_mode(0o700));
+    let claims = paths.claims();
+    let only_root = std::fs::Permissions::from_mode(0o700);
     std::fs::set_permissions(&claims, only_root).map_err(file_error("create", &claims))?;
     for has_token in [false, true] {
         let mount_points = paths.mount_points(has_token);

@@ -179,10 +179,12 @@ impl Agent {
         self.pods.snapshot(pods);
         self.refresh_volumes(|_| true).await;
         if self.host.states.note_snapshot() {
-            let (host, pods) = (self.host.clone(), self.pods.clone());
+            let host = self.host.clone();
+            let pods = self.pods.clone();
             spawn_blocking(move || remove_strays(&host, &pods));
         }
-        let (host, pods) = (self.host.clone(), self.pods.clone());
+        let host = self.host.clone();
+        let pods = self.pods.clone();
         spawn_blocking(move || add_missing_notes(&host, &pods));
     }
 
@@ -246,7 +248,8 @@ impl Agent {
 
     /// Writes new contents into the volumes of the pods that `concerns` selects.
     pub(super) async fn refresh_volumes(&self, concerns: impl Fn(&Pod) -> bool + Send + 'static) {
-        let (host, pods) = (Arc::clone(&self.host), Arc::clone(&self.pods));
+        let host = Arc::clone(&self.host);
+        let pods = Arc::clone(&self.pods);
         // An error means that the agent is ending.
         let _ = spawn_blocking(move || host.refresh_volumes(&pods, concerns)).await;
     }

@@ -27,7 +27,8 @@ pub(super) async fn find(server: &str, running: &ApiServers, node_ip: IpAddr) ->
     let second = advertised.and_then(|first| running.second_addresses.get(first));
     let names =
         server.strip_prefix("https://").into_iter().chain(advertised.into_iter().chain(second).map(String::as_str));
-    let (mut addresses, mut of_url) = (Vec::new(), Vec::new());
+    let mut addresses = Vec::new();
+    let mut of_url = Vec::new();
     for name in Vec::from_iter(names) {
         if let Ok(Ok(found)) = timeout(LOOKUP_TIMEOUT, lookup_host(name)).await {
             addresses.extend(found);

@@ -137,7 +137,8 @@ mod tests {
 
     #[test]
     fn nodes_are_spread_and_so_are_those_of_a_server_that_dies() {
-        let (mut first, mut second) = ([0; 3], [[0; 3]; 3]);
+        let mut first = [0; 3];
+        let mut second = [[0; 3]; 3];
         let place = |server: &str| usize::from(server.as_bytes()["http://".len()] - b'a');
         for node in 0..300 {
             let mut rotation = rotation(THREE, &format!("node-{node}"));

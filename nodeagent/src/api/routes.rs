@@ -72,7 +72,9 @@ pub fn other_node(route: &Route) -> Option<OtherNode> {
 pub fn peer(route: &Route) -> Option<Peer> {
     let peer = route.peer.as_ref()?;
     let OtherNode { name, pod_cidr, address } = other_node(route)?;
-    let (key, is_relay, is_behind_nat) = (peer.public_key.parse().ok()?, peer.is_relay, peer.is_behind_nat);
+    let key = peer.public_key.parse().ok()?;
+    let is_relay = peer.is_relay;
+    let is_behind_nat = peer.is_behind_nat;
     let endpoints = peer.endpoints.iter().filter_map(|endpoint| endpoint.parse().ok()).collect();
     Some(Peer { name, pod_cidr, address, key, endpoints, is_relay, is_behind_nat, moving_addresses: Vec::new() })
 }
@@ -86,7 +88,8 @@ mod tests {
     #[test]
     fn the_node_of_a_server_has_its_address_or_is_a_relay_there() {
         let route = |number: u8, via: &str, is_relay: bool| {
-            let (public_key, endpoints) = (minipod_proto::base64::encode(&[number; 32]), vec!["192.0.2.1:7657".into()]);
+            let public_key = minipod_proto::base64::encode(&[number; 32]);
+            let endpoints = vec!["192.0.2.1:7657".into()];
             let peer = Some(WireGuardPeer { public_key, endpoints, is_relay, is_behind_nat: true });
             Route { node: format!("n{number}"), pod_cidr: format!("10.42.{number}.0/24"), via: via.into(), peer }
         };
@@ -113,7 +116,8 @@ mod tests {
             let route = |word: &str| Route { node: word[..1].into(), via: word[1..].into(), ..Route::default() };
             let routes_of = |words: &str| words.split_whitespace().map(route).collect::<Vec<_>>();
             let removed = removed.split_whitespace().map(str::to_owned).collect();
-            let (version, since) = (version.into(), since.into());
+            let version = version.into();
+            let since = since.into();
             let message = Routes { routes: routes_of(routes), version, since, removed, ..Routes::default() };
             assert_eq!((known.apply(message), known.version().as_str()), (want.map(routes_of), want_version));
         }

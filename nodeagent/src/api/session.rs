@@ -155,7 +155,8 @@ impl Sessions {
         let mut rotation = Rotation::new(&self.servers, &self.node);
         let mut last_error = String::new();
         loop {
-            let (began, server) = (Instant::now(), rotation.current().to_owned());
+            let began = Instant::now();
+            let server = rotation.current().to_owned();
             let Err(error) = self.session(handler, &rotation).await;
             handler.connected(false);
             self.tokens.use_session(None);
@@ -192,7 +193,8 @@ impl Sessions {
     /// Runs one session with the current server of `rotation`, from connecting to its end. If all other servers have
     /// failed, the agent stays with this one even if it belongs to another cluster, or is too old to encrypt.
     async fn session(&self, handler: &impl SessionHandler, rotation: &Rotation) -> Result<Infallible, SessionError> {
-        let (server, limit) = (rotation.current(), rotation.answer_timeout());
+        let server = rotation.current();
+        let limit = rotation.answer_timeout();
         let channel = self.dialer.connect_within(server, limit).await?;
         let mut client = NodesClient::new(channel.clone()).max_decoding_message_size(MAX_MESSAGE_BYTES);
         let registered = self.register(handler, rotation, &mut client).await?;
@@ -242,7 +244,8 @@ impl Sessions {
         rotation: &Rotation,
         client: &mut NodesClient<Channel>,
     ) -> Result<RegisterResponse, SessionError> {
-        let (server, limit) = (rotation.current(), rotation.answer_timeout());
+        let server = rotation.current();
+        let limit = rotation.answer_timeout();
         let registered = timeout(limit, client.register(handler.registration(Some(server))))
             .await
             .map_err(|_| SessionError::Silent(limit.as_millis()))?

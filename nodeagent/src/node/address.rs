@@ -160,7 +160,8 @@ mod tests {
 
     #[test]
     fn a_node_beside_its_server_names_only_addresses_for_others() {
-        let (server, defaults) = ("http://127.0.0.1:7650", ip::default_addresses());
+        let server = "http://127.0.0.1:7650";
+        let defaults = ip::default_addresses();
         let first = defaults.first().copied().unwrap_or(Ipv4Addr::LOCALHOST.into());
         assert_eq!(address_towards(server).expect("an address"), first);
         // The last one is an address of TEST-NET-1, which no machine has.

@@ -44,7 +44,8 @@ pub fn set(root: &str, allocatable: Option<&BTreeMap<String, Quantity>>) -> Resu
 /// processes until the pods are below the limit, but the start of an agent must not end a container. (In version 1 the
 /// kernel refuses such a limit.)
 fn limit_below_usage_error(group: &Group, limits: &Limits) -> Option<io::Error> {
-    let (limit, used) = (limits.memory_limit_bytes?, group.working_set_bytes());
+    let limit = limits.memory_limit_bytes?;
+    let used = group.working_set_bytes();
     let is_lower = group.memory_limit_bytes().is_none_or(|present| limit < present);
     (is_lower && used > limit).then(|| io::Error::other(format!("pods use {used} bytes, and may have {limit}")))
 }

@@ -152,7 +152,8 @@ mod tests {
 
     #[test]
     fn the_status_has_the_key_that_the_node_encrypts_with() {
-        let (read, used) = (PublicKey([1; 32]), PublicKey([2; 32]));
+        let read = PublicKey([1; 32]);
+        let used = PublicKey([2; 32]);
         let peer = OwnPeer { key: Some(read), ..OwnPeer::default() };
         for (key, want) in [(None, read), (Some(used), used)] {
             assert_eq!(peer.status(&EncryptionReport { key, ..Default::default() }).public_key, want.to_string());

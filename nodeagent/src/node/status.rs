@@ -214,7 +214,8 @@ mod tests {
             (condition.status.as_str(), condition.message.as_str()),
             ("False", "set up the pod network: no bridge")
         );
-        let (no_way, to_two) = (cut("no way"), cut("no way to two"));
+        let no_way = cut("no way");
+        let to_two = cut("no way to two");
         let cut_off = Measured { reach: &no_way, ..measured };
         let cut_off = node_status(&machine, "192.0.2.1".parse().expect("ip"), cut_off, &[], (Some(&later), 9_000));
         let condition =

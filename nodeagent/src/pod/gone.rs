@@ -186,7 +186,8 @@ mod tests {
     fn only_a_fault_of_its_own_marks_a_pod_as_failed() {
         let mut pod = Pod::default();
         pod.spec_mut().containers.push(container("app"));
-        let (stopped, crashed) = (|| ended(143, true, NOW_MS), |at_ms| ended(1, false, at_ms));
+        let stopped = || ended(143, true, NOW_MS);
+        let crashed = |at_ms| ended(1, false, at_ms);
         let hung = || Ended { is_unhealthy: true, ..ended(0, false, NOW_MS) };
         for (last, previous, (succeeded, reason), expected) in [
             (stopped(), None, (false, ""), (false, "exit code 143 (Stopped)")),

@@ -193,7 +193,8 @@ impl Stages {
 
     fn begin(&mut self, key: (Kind, &str), now_us: u64) {
         if self.is_open && self.find(key).is_none() {
-            let (kind, container) = (key.0.into(), key.1.to_owned());
+            let kind = key.0.into();
+            let container = key.1.to_owned();
             self.list.push(Stage { kind, container, began_us: now_us, ..Stage::default() });
         }
     }
@@ -300,7 +301,8 @@ mod tests {
             let view = plan(&self.spec, &self.observed, 0).view;
             let progress = Progress { spec: &self.spec, observed: &self.observed, view: &view, is_ready };
             let shown = |stage: Stage| {
-                let (ended_us, aborted) = (stage.ended_us.expect("ended"), if stage.is_aborted { "!" } else { "" });
+                let ended_us = stage.ended_us.expect("ended");
+                let aborted = if stage.is_aborted { "!" } else { "" };
                 format!("{:?} {} {}-{ended_us}{aborted}{}", stage.kind(), stage.container, stage.began_us, stage.detail)
             };
             self.stages.follow(progress, now_us).into_iter().map(shown).collect()

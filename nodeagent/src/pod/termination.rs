@@ -60,7 +60,8 @@ mod tests {
     #[test]
     fn the_file_wins_and_the_log_stands_in_after_failures_only() {
         let dir = tempfile::tempdir().expect("tempdir");
-        let (own, log) = (dir.path().join("own"), dir.path().join("log"));
+        let own = dir.path().join("own");
+        let log = dir.path().join("log");
         let line = |tag: &str, text: &str| format!("2026-01-01T00:00:00.000000000Z stderr {tag} {text}\n");
         std::fs::write(&log, line("F", "first") + &line("P", "sec") + &line("F", "ond")).expect("write");
         let fallback = "FallbackToLogsOnError";

@@ -79,7 +79,8 @@ mod tests {
         std::fs::write(&secret, "x").expect("write");
         std::fs::set_permissions(&secret, std::os::unix::fs::PermissionsExt::from_mode(0o600)).expect("mode");
         std::fs::set_permissions(dir.path(), std::os::unix::fs::PermissionsExt::from_mode(0o777)).expect("mode");
-        let (file, new_file) = (secret.clone(), dir.path().join("made"));
+        let file = secret.clone();
+        let new_file = dir.path().join("made");
         let other = thread::spawn(move || {
             let identity = Identity { uid: 1234, gid: 2345, groups: vec![7], root: false, capabilities: u64::MAX };
             identity.assume().expect("needs root");

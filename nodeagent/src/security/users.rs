@@ -65,7 +65,8 @@ impl FromStr for Span {
         };
         let (first, last) = text.split_once('-').ok_or_else(format_error)?;
         let number = |text: &str| text.parse::<u32>().map_err(|_| format_error());
-        let (first, last) = (number(first)?, number(last)?);
+        let first = number(first)?;
+        let last = number(last)?;
         // In the kernel the highest number stands for "no id".
         let is_valid = first >= IDS_PER_POD && last < u32::MAX && last.checked_sub(first) >= Some(IDS_PER_POD - 1);
         if is_valid { Ok(Self { first, last }) } else { Err(format_error()) }
@@ -159,7 +160,8 @@ impl UserRanges {
         }
         let exhausted = UsersError::Exhausted { span: self.span, pods: self.span.pods() };
         let first = choose(self.span, &self.owners, self.cursor).ok_or(exhausted)?;
-        let (draft, range_file) = (self.dir.join(format!("{DRAFT}{uid}")), self.dir.join(first.to_string()));
+        let draft = self.dir.join(format!("{DRAFT}{uid}"));
+        let range_file = self.dir.join(first.to_string());
         fs::write(&draft, uid).map_err(file_error("write", &draft))?;
         // This fails if the file exists. Only a second agent with the same directory could have created it.
         fs::hard_link(&draft, &range_file).map_err(file_error("create", &range_file))?;
@@ -246,7 +248,8 @@ mod tests {
         let dir = tempfile::tempdir().expect("tempdir");
         let open = || UserRanges::open(dir.path().to_owned(), span("65536-262143")).expect("open");
         let mut ranges = open();
-        let (a, b) = (ranges.hold("a").expect("hold").first, ranges.hold("b").expect("hold").first);
+        let a = ranges.hold("a").expect("hold").first;
+        let b = ranges.hold("b").expect("hold").first;
         assert_eq!((a, b), (65_536, 131_072));
         // Files that can be left: a draft whose hard link is missing, a draft whose hard link exists, an empty file
         // after a power failure, a second range for the same pod, and an unrelated file.

@@ -56,7 +56,8 @@ async fn process_of(container: &RunningContainer) -> Result<Option<(OwnedFd, Ide
         let runs = shim.state().await.map_err(failed)?.runs;
         Ok::<_, Status>(runs.into_iter().find_map(|run| {
             let started = run.started.as_ref()?;
-            let (pid, is_wanted) = (started.pid, started.name == *name && started.attempt == *attempt);
+            let pid = started.pid;
+            let is_wanted = started.name == *name && started.attempt == *attempt;
             (is_wanted && run.ended.is_none()).then_some((pid, run))
         }))
     };

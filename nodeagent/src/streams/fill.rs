@@ -33,11 +33,13 @@ pub(super) async fn upload(
     let Some(volume) = volumes_to_fill(pod, FillSource::Upload).into_iter().find(|volume| volume.name == name) else {
         return Err(Status::invalid_argument(format!("volume {name:?}: the pod's {ANNOTATION} has no Upload for it")));
     };
-    let (paths, is_late) = (host.paths.pod(uid), has_run(pod));
+    let paths = host.paths.pod(uid);
+    let is_late = has_run(pod);
     let users = host.security.users_of(uid).filter(|_| is_in_memory(volume));
     let group = fs_group(pod).map(|group| stored_id(users, group));
     let (sender, mut parts) = mpsc::channel::<Part>(FRAME_QUEUE);
-    let (dir, stop) = (paths.volume(name), Arc::new(AtomicBool::new(false)));
+    let dir = paths.volume(name);
+    let stop = Arc::new(AtomicBool::new(false));
     let mut fill = {
         let stop = Arc::clone(&stop);
         move || {

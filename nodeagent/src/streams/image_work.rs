@@ -72,7 +72,8 @@ async fn receive(images: &Arc<Images>, tunnel: &mut Tunnel, blobs: Vec<ImageBlob
         )));
     }
     let (sender, pieces) = mpsc::channel(QUEUED_FRAMES);
-    let (cluster, mut awaited_bytes) = (images.cluster.clone(), total_bytes(&blobs));
+    let cluster = images.cluster.clone();
+    let mut awaited_bytes = total_bytes(&blobs);
     let storing = tokio::task::spawn_blocking(move || cluster.blobs.receive(&blobs, Reader::new(pieces)));
     while awaited_bytes > 0 {
         let piece: Bytes = match tunnel.incoming.message().await {

@@ -142,9 +142,12 @@ pub async fn pull(images: &Arc<Images>, tunnel: &mut Tunnel, request: ImagePullR
     let progress = Arc::new(Progress::default());
     // Dropping the set aborts its task.
     let mut pulling = JoinSet::new();
-    let (task_images, task_progress, image) = (images.clone(), progress.clone(), request.image);
+    let task_images = images.clone();
+    let task_progress = progress.clone();
+    let image = request.image;
     pulling.spawn(async move { task_images.puller.pull(&image, &credentials, &task_progress).await });
-    let (mut reported, mut reported_at) = (Fetched::default(), tokio::time::Instant::now());
+    let mut reported = Fetched::default();
+    let mut reported_at = tokio::time::Instant::now();
     let mut ticks = tokio::time::interval(MIN_PROGRESS_INTERVAL);
     loop {
         tokio::select! {

@@ -54,7 +54,8 @@ pub(super) async fn send(tunnel: &Tunnel, host: Arc<PodHost>, network: Option<Ar
 }
 
 fn inspect(host: &PodHost, network: &Network) -> Result<NodeInspection, InspectError> {
-    let (paths, cgroup_root) = (&host.paths, host.cgroup_root());
+    let paths = &host.paths;
+    let cgroup_root = host.cgroup_root();
     let mut found = Found::default();
     // Kept logs may outlive their pod, but not their time.
     for dir in host.kept_logs.leftovers(Timers::now()) {

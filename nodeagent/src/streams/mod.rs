@@ -93,7 +93,8 @@ impl Streams {
     /// Serves a request in a separate task, so that the session does not wait for it. `server` is the API server that
     /// has sent the request.
     pub fn open(self: &Arc<Self>, server: &str, open: OpenStream) {
-        let (streams, server) = (self.clone(), server.to_owned());
+        let streams = self.clone();
+        let server = server.to_owned();
         tokio::spawn(async move {
             let id = open.stream_id.clone();
             match streams.serve(&server, open).await {
@@ -192,7 +193,8 @@ impl Streams {
     }
 
     async fn send_use(&self, tunnel: &mut Tunnel, uid: &str) -> Result<(), Status> {
-        let (sleep, uid) = (Arc::clone(&self.host.sleep), uid.to_owned());
+        let sleep = Arc::clone(&self.host.sleep);
+        let uid = uid.to_owned();
         let found = blocking(move || sleep.use_of(&uid)).await?;
         let found = found.map_err(|error| Status::internal(format!("read the clients of the pod: {error}")))?;
         tunnel.send(Frame::PodUse(found)).await

@@ -67,7 +67,8 @@ async fn netns(shim: &Shim) -> Result<Option<Netns>, Status> {
 /// Connects inside the pod's network namespace. The socket stays in that namespace, even if another thread uses it
 /// later.
 async fn connect(netns: Netns, pod_ip: Option<Ipv4Addr>, port: u16) -> io::Result<TcpStream> {
-    let (v4, v6) = (IpAddr::from(Ipv4Addr::LOCALHOST), IpAddr::from(Ipv6Addr::LOCALHOST));
+    let v4 = IpAddr::from(Ipv4Addr::LOCALHOST);
+    let v6 = IpAddr::from(Ipv6Addr::LOCALHOST);
     let sockets = tokio::task::spawn_blocking(move || netns.run(|| [v4, v6, v4].map(nobody::socket)));
     let [first, second, third] = sockets.await??;
     let refusal = match connect_socket(first, SocketAddr::new(v4, port)).await {

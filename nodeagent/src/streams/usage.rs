@@ -39,7 +39,8 @@ pub(super) async fn send(
             if state.run_name(container, |run| run.running) != name {
                 continue;
             }
-            let (namespace, pod) = (state.pod.namespace().to_owned(), state.pod.name().to_owned());
+            let namespace = state.pod.namespace().to_owned();
+            let pod = state.pod.name().to_owned();
             let group = cgroups.pod(cgroup_root, &uid.0).child(&format!("{name}.{}", run.attempt));
             let run = format!("{}.{name}.{}.{}", uid.0, run.attempt, std::process::id());
             let cpu_counter = Some(CpuCounter { run, ..CpuCounter::default() });

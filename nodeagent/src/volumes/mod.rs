@@ -387,7 +387,8 @@ fn prepare_empty_dir(
         let stated = stated.and_then(|limit| u64::try_from(limit.value_ceil()).ok());
         let size = stated.into_iter().chain(room()).min().map(|bytes| format!("size={bytes}"));
         // As in Kubernetes, only a volume in memory has the sticky bit. A new `subPath` gets the volume's mode.
-        let (owner, mode) = (memory_owner(users, group), open_mode(group) | 0o1000);
+        let owner = memory_owner(users, group);
+        let mode = open_mode(group) | 0o1000;
         let ids = [("uid", owner.user), ("gid", owner.group)];
         let ids = ids.into_iter().filter_map(|(name, id)| Some(format!("{name}={}", id?)));
         let options: Vec<String> = [format!("mode={mode:o}")].into_iter().chain(size).chain(ids).collect();
@@ -451,7 +452,9 @@ mod tests {
     }
 
     fn prepare_for(pod: &Pod, paths: &PodPaths, users: Option<IdRange>) -> Result<(), VolumeError> {
-        let (facts, writing, images) = (PodFacts::default(), Mutex::default(), BTreeMap::new());
+        let facts = PodFacts::default();
+        let writing = Mutex::default();
+        let images = BTreeMap::new();
         prepare(
             pod,
             paths,
@@ -659,7 +662,8 @@ mod tests {
                 names.iter().map(|name| (Reference::ConfigMap((*name).to_owned()), content.clone())).collect();
             PodFacts { sources, ..PodFacts::default() }
         };
-        let (writing, images) = (Mutex::default(), BTreeMap::new());
+        let writing = Mutex::default();
+        let images = BTreeMap::new();
         let before = facts(&["goes", "stays"], "old");
         prepare(
             &pod,

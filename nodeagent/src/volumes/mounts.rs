@@ -89,7 +89,8 @@ mod tests {
         let dir = tempfile::tempdir().expect("tempdir");
         let volume = dir.path().join("volume");
         mount_image(&volume, &[]).expect("mounted (needs root)");
-        let (is_mounted, entries) = (is_mount_point(&volume), std::fs::read_dir(&volume).map(Iterator::count));
+        let is_mounted = is_mount_point(&volume);
+        let entries = std::fs::read_dir(&volume).map(Iterator::count);
         nix::mount::umount2(&volume, nix::mount::MntFlags::MNT_DETACH).expect("unmounted");
         assert!(is_mounted.expect("looked at") && entries.expect("readable") == 0);
     }

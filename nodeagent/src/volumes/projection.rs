@@ -142,7 +142,8 @@ impl<'a> SourceKeys<'a> {
                 }
                 None if self.optional => {}
                 None => {
-                    let (name, key) = (self.name.to_owned(), item.key.clone());
+                    let name = self.name.to_owned();
+                    let key = item.key.clone();
                     return Err(ProjectionError::NoKey { kind: self.kind, name, key });
                 }
             }

@@ -164,7 +164,8 @@ fn read_all(root: &Path, below: &Path) -> io::Result<Files> {
 fn show_names(dir: &Path, files: &Files) -> io::Result<()> {
     let wanted: BTreeSet<&str> = files.keys().filter_map(|path| path.split('/').next()).collect();
     for name in wanted.iter().filter(|name| !pinned::is_pinned(&dir.join(name))) {
-        let (target, place) = (Path::new(DATA).join(name), dir.join(name));
+        let target = Path::new(DATA).join(name);
+        let place = dir.join(name);
         match symlink(&target, &place) {
             // A container was started with a subPath of this name before the file existed. So an empty directory was
             // created in its place.

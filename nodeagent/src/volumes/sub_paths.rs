@@ -65,7 +65,8 @@ mod tests {
         // Starting a container has created this directory for a missing `subPath`.
         std::fs::create_dir_all(volume.join("made/below")).expect("a directory");
         let missing = |name: &str, sub_path: &str| {
-            let (source, sub_path) = (paths.volume(name).to_string_lossy().into_owned(), sub_path.to_owned());
+            let source = paths.volume(name).to_string_lossy().into_owned();
+            let sub_path = sub_path.to_owned();
             let mount = Mount { source, sub_path, target: "/etc/hello.ini".into(), ..Mount::default() };
             missing_parts(&pod, &paths, &[mount]).pop()
         };

@@ -54,7 +54,8 @@ mod tests {
             ("corrected", &[9_000, 9_000, 9_000, 0, 0, 0], None),
             ("nonsense", &[i64::MIN; 4], Some(i64::MIN)),
         ] {
-            let (mut comparison, mut warning) = (ClockComparison::default(), None);
+            let mut comparison = ClockComparison::default();
+            let mut warning = None;
             for ahead_seconds in answers {
                 comparison.follow(&mut warning, "https://a:6443", Time::default(), *ahead_seconds);
             }

@@ -84,7 +84,8 @@ impl WarningFinder {
     }
 
     fn measure(&self) {
-        let (watched, now) = (self.file_systems(), minipod_clock::now());
+        let watched = self.file_systems();
+        let now = minipod_clock::now();
         let login_end = overdue_login(&self.login, now);
         self.change(|warnings| {
             warnings.file_systems = space::full_file_systems(&watched, &warnings.file_systems, now.into());
@@ -96,13 +97,15 @@ impl WarningFinder {
     fn file_systems(&self) -> Vec<WatchedFileSystem> {
         let PodHost { paths, states, .. } = &*self.host;
         let mut of_node = self.disks.of_directories([paths.data(), paths.claims().as_path()]);
-        let (mut watched, mut devices) = (Vec::new(), Vec::new());
+        let mut watched = Vec::new();
+        let mut devices = Vec::new();
         let before_eviction = FreeSpaceLimits::BeforeEviction(self.evictions.clone());
         for (path, limits) in [(paths.data().to_owned(), before_eviction), (paths.claims(), FreeSpaceLimits::OfVolume)]
         {
             if let Some(disk) = of_node.remove(&path).filter(|disk| !devices.contains(&disk.device)) {
                 devices.push(disk.device);
-                let (claim, path) = (String::new(), path.display().to_string());
+                let claim = String::new();
+                let path = path.display().to_string();
                 watched.push(WatchedFileSystem { claim, path, found: Some(disk.file_system), limits });
             }
         }
@@ -110,7 +113,8 @@ impl WarningFinder {
         for (claim, disk) in self.disks.of_claims(states, paths).into_iter().filter(|(_, disk)| disk.is_none_or(is_own))
         {
             let found = disk.map(|disk| disk.file_system);
-            let (claim, path) = (format!("{}/{}", claim.namespace, claim.name), String::new());
+            let claim = format!("{}/{}", claim.namespace, claim.name);
+            let path = String::new();
             watched.push(WatchedFileSystem { claim, path, found, limits: FreeSpaceLimits::OfVolume });
         }
         watched

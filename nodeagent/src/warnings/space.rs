@@ -136,7 +136,8 @@ mod tests {
             (vec![], 30, 2_000, 500, None),
             (vec![tenth], 0, 0, 500, None),
         ] {
-            let (available_bytes, capacity_bytes) = (free_gib << 30, size_gib << 30);
+            let available_bytes = free_gib << 30;
+            let capacity_bytes = size_gib << 30;
             let found =
                 FileSystem { available_bytes, capacity_bytes, inodes: 1_000, inodes_free, ..Default::default() };
             let full =

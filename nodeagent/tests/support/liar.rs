@@ -68,12 +68,14 @@ impl Liar {
         let listener = TcpListener::bind("127.0.0.1:0").expect("a free port");
         let host = listener.local_addr().expect("bound").to_string();
         let requests = Arc::new(AtomicUsize::new(0));
-        let (own_host, count) = (host.clone(), requests.clone());
+        let own_host = host.clone();
+        let count = requests.clone();
         std::thread::spawn(move || {
             for stream in listener.incoming().flatten() {
                 // Count every connection, even if no request follows.
                 count.fetch_add(1, Ordering::Relaxed);
-                let (own_host, answers) = (own_host.clone(), answers.clone());
+                let own_host = own_host.clone();
+                let answers = answers.clone();
                 std::thread::spawn(move || answer(stream, &own_host, &answers));
             }
         });

@@ -336,7 +336,8 @@ impl Node {
         found.extend(mounts.lines().filter(|line| line.contains(uid)).map(|line| format!("mount {line}")));
         let links = run("ip", &["-o", "link"]);
         // A link without a pod in its alias can belong to any pod, so it counts.
-        let (any, own) = (" alias minipod:", format!(" alias minipod:{uid}"));
+        let any = " alias minipod:";
+        let own = format!(" alias minipod:{uid}");
         let ours = |line: &&str| !line.contains(any) || line.ends_with(&own);
         let veths = links.lines().filter(|line| line.contains("master mptest0")).filter(ours);
         found.extend(veths.map(|line| format!("link {line}")));
@@ -534,7 +535,8 @@ fn mount_of(controller: &str) -> PathBuf {
     let mounts = fs::read_to_string("/proc/thread-self/mountinfo").expect("mounts");
     let found = mounts.lines().find_map(|line| {
         let (head, tail) = line.split_once(" - ")?;
-        let (kind, options) = (tail.split(' ').next()?, tail.split(' ').nth(2)?);
+        let kind = tail.split(' ').next()?;
+        let options = tail.split(' ').nth(2)?;
         let hit = match (kind, controller) {
             ("cgroup2", "") => true,
             ("cgroup", name) => options.split(',').any(|option| option == name),

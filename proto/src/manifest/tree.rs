@@ -100,7 +100,8 @@ impl Node {
     /// The line of the field with a path such as `spec.ports[0].name`, or, if that field is missing, the line of its
     /// nearest existing ancestor.
     pub(super) fn line_of(&self, path: &str) -> u32 {
-        let (mut node, mut line) = (self, self.line);
+        let mut node = self;
+        let mut line = self.line;
         for step in path.split(['.', '[']).map(|step| step.trim_end_matches(']')) {
             let next = match &node.tree {
                 Tree::Map(map) => map.iter().find(|(key, _)| key.name == step).map(|(key, next)| (next, key.line)),

@@ -175,7 +175,8 @@ impl Reader {
         let Some(anchored) = self.anchors.get(&id) else {
             return Err(at(line, "an alias of something that contains it"));
         };
-        let (nodes, bytes) = (anchored.nodes, anchored.bytes);
+        let nodes = anchored.nodes;
+        let bytes = anchored.bytes;
         if self.stack.len() + anchored.height > MAX_DEPTH {
             return Err(too_deep(line));
         }

@@ -94,7 +94,8 @@ fn changed_resources(old: &Pod, new: &Pod) -> Vec<Problem> {
     let mut problems = checked_update(&Object::from(old.clone()), &Object::from(new.clone())).problems;
     let mut walk = Walk::default();
     check_pod_state(&mut walk, old);
-    let (old_spec, new_spec) = (old.spec(), new.spec());
+    let old_spec = old.spec();
+    let new_spec = new.spec();
     walk.within("spec", |walk| {
         match (old_spec.resources.as_deref(), new_spec.resources.as_deref()) {
             (Some(_), None) => walk.forbidden("resources", "pod-level resources cannot be removed, only changed"),
@@ -108,7 +109,8 @@ fn changed_resources(old: &Pod, new: &Pod) -> Vec<Problem> {
         if let (Ok(before), Ok(after)) = (qos_class(old_spec), qos_class(new_spec))
             && before != after
         {
-            let (before, after) = (before.as_str(), after.as_str());
+            let before = before.as_str();
+            let after = after.as_str();
             walk.bad("", after, format!("Pod QOS Class may not change as a result of resizing: want {before}"));
         }
     });

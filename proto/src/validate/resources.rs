@@ -57,7 +57,8 @@ fn requirements(walk: &mut Walk, resources: &ResourceRequirements) {
     quantities(walk, "requests", &own.collect());
     let parsed = |map: &BTreeMap<String, String>, name: &str| map.get(name)?.parse::<Quantity>().ok();
     for (name, text) in &resources.requests {
-        let (request, limit) = (parsed(&resources.requests, name), parsed(&resources.limits, name));
+        let request = parsed(&resources.requests, name);
+        let limit = parsed(&resources.limits, name);
         let path = format!("requests.{name}");
         match (request, limit) {
             (Some(request), Some(limit)) if request > limit => {

@@ -79,7 +79,8 @@ pub(super) fn secret_type(walk: &mut Walk, secret: &Secret) {
                 None => missing(key),
                 // The value is secret, so the message has only the position of the error.
                 Some(Err(error)) => {
-                    let (line, column) = (error.line(), error.column());
+                    let line = error.line();
+                    let column = error.column();
                     let text = format!("is no JSON object (line {line}, column {column}), the type {kind} needs one");
                     walk.wrong(&format!("data[{key:?}]"), text);
                 }

@@ -77,7 +77,8 @@ fn changed_objects() {
     assert!(blocks.len() > 8);
     for (name, input, expected) in blocks {
         let (old, new) = input.split_once("-->\n").expect("an old and a new object");
-        let (old, mut new) = (one(old, name), one(new, name));
+        let old = one(old, name);
+        let mut new = one(new, name);
         carry_over(&old, &mut new);
         assert_eq!(text(update(&old, &new)), expected, "{name}");
         assert_eq!(update(&old, &old), [], "{name}: nothing changes");

@@ -27,7 +27,8 @@ pub fn update(old: &Object, new: &Object) -> Vec<Problem> {
         (Some(object::Kind::Secret(old)), Some(object::Kind::Secret(new))) => secret(&mut walk, old, new),
         (Some(object::Kind::PriorityClass(old)), Some(object::Kind::PriorityClass(new))) => class(&mut walk, old, new),
         (Some(object::Kind::Node(old)), Some(object::Kind::Node(new))) => {
-            let (old, new) = (&old.spec().pod_cidr, &new.spec().pod_cidr);
+            let old = &old.spec().pod_cidr;
+            let new = &new.spec().pod_cidr;
             if !old.is_empty() && old != new {
                 walk.bad("spec.podCIDR", new, format!("want {old}, a node's network does not change"));
             }
@@ -49,7 +50,8 @@ pub fn update_ephemeral(old: &Object, new: &Object) -> Vec<Problem> {
         walk.wrong("kind", "want Pod, others have no ephemeral containers");
         return walk.problems;
     };
-    let (old, new) = (old.spec(), new.spec());
+    let old = old.spec();
+    let new = new.spec();
     walk.within("spec", |walk| {
         for before in &old.ephemeral_containers {
             match new.ephemeral_container(&before.name) {
@@ -85,7 +87,8 @@ pub fn carry_over(old: &Object, new: &mut Object) {
         meta.generation = before.generation;
     }
     if let (Some(old), Some(object::Kind::Pod(new))) = (old.as_pod(), &mut new.kind) {
-        let (old, new) = (old.spec(), new.spec_mut());
+        let old = old.spec();
+        let new = new.spec_mut();
         crate::accounts::carry_over(old, new);
         new.additions.clone_from(&old.additions);
         default_tolerations::carry_over(old, new);
@@ -118,7 +121,8 @@ pub fn carry_over(old: &Object, new: &mut Object) {
 }
 
 fn meta(walk: &mut Walk, old: &Object, new: &Object) {
-    let (old, new) = (old.meta(), new.meta());
+    let old = old.meta();
+    let new = new.meta();
     let fixed =
         [("name", &old.name, &new.name), ("namespace", &old.namespace, &new.namespace), ("uid", &old.uid, &new.uid)];
     for (field, old, new) in fixed {
@@ -134,7 +138,8 @@ fn meta(walk: &mut Walk, old: &Object, new: &Object) {
 fn pod(walk: &mut Walk, old: &Pod, new: &Pod) {
     super::node_loss::update(walk, old, new);
     super::clients::update(walk, old, new);
-    let (old, new) = (old.spec(), new.spec());
+    let old = old.spec();
+    let new = new.spec();
     walk.within("spec", |walk| {
         deadline(walk, old, new);
         tolerations(walk, old, new);

@@ -86,7 +86,8 @@ mod tests {
 
     #[test]
     fn a_user_name_has_at_most_one_domain() {
-        let (longest, too_long) = ("u".repeat(MAX_USER_BYTES), "u".repeat(MAX_USER_BYTES + 1));
+        let longest = "u".repeat(MAX_USER_BYTES);
+        let too_long = "u".repeat(MAX_USER_BYTES + 1);
         for name in ["ContainerUser", "NT AUTHORITY\\SYSTEM", "Long-Name.Example.com\\a b", longest.as_str()] {
             assert_eq!(user_name(name), Ok(()), "{name}");
         }

@@ -262,7 +262,8 @@ fn pod(name: &str, cpu: &str, memory: &str) -> Pod {
 
 /// A pod with one of sixteen sizes, which `index` selects. The average size is 0.8 CPUs and 3 GiB.
 fn sized_pod(name: &str, index: u32) -> Pod {
-    let (cpu, memory) = (index % 4, index / 4 % 4);
+    let cpu = index % 4;
+    let memory = index / 4 % 4;
     pod(name, ["200m", "500m", "1", "1500m"][cpu as usize], ["1Gi", "2Gi", "3Gi", "6Gi"][memory as usize])
 }
 

@@ -432,7 +432,10 @@ impl Core {
             entry.info = info;
             return;
         }
-        let (place, assumed, promised, old) = (entry.node, entry.assumed, entry.promised, entry.class);
+        let place = entry.node;
+        let assumed = entry.assumed;
+        let promised = entry.promised;
+        let old = entry.class;
         self.remove_from_node(pod);
         if let Some(entry) = self.pods[pod as usize].as_mut() {
             entry.info = info;

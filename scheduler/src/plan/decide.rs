@@ -233,7 +233,8 @@ impl<'a> Search<'a> {
 
     /// Finds the best node of a tier by going through each group from its best node down.
     fn walk(&self, tier: &Bits) -> Option<NodeId> {
-        let (nodes, class) = (&self.core.nodes, self.class);
+        let nodes = &self.core.nodes;
+        let class = self.class;
         let mut best: Option<Best> = None;
         for group in &self.partition.groups {
             let Some((top, top_complement)) = group.nodes.last() else { continue };
@@ -272,7 +273,8 @@ impl<'a> Search<'a> {
 
     /// Finds the best node of a tier by scoring every node that has enough free resources.
     fn score_all(&self, tier: &Bits) -> Option<NodeId> {
-        let (nodes, class) = (&self.core.nodes, self.class);
+        let nodes = &self.core.nodes;
+        let class = self.class;
         let group_scores: Vec<Option<(DomainScore, i64)>> = self
             .partition
             .groups

@@ -37,7 +37,8 @@ impl Core {
     /// Places `count` copies of these pods, one after the other, and stops at the first pod that fits on no node.
     /// Afterwards it removes the temporary pods, so the cluster is as it was before.
     pub fn fit(&mut self, pods: &[PodInfo], count: usize) -> Fit {
-        let (mut fit, mut temporary_uids) = (Fit::default(), Vec::new());
+        let mut fit = Fit::default();
+        let mut temporary_uids = Vec::new();
         'copies: for copy in 0..count {
             // A pod whose affinity matches no pod yet may fit once later pods of the same copy are placed.
             let mut deferred: Vec<(usize, PodId)> = Vec::new();

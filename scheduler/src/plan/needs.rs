@@ -240,7 +240,9 @@ impl PodInfo {
     /// The scheduler's watch skips routine changes of pods. If this function reads another part of the status, the API
     /// server's `Standing` needs that part too.
     fn with_needs(pod: &Pod, needs: Arc<Needs>) -> Result<PodInfo, NeedsError> {
-        let (meta, spec, status) = (pod.meta(), pod.spec(), pod.status());
+        let meta = pod.meta();
+        let spec = pod.spec();
+        let status = pod.status();
         let millis = |time: Option<v1::Time>| time.map(|time| time.seconds * 1000 + i64::from(time.nanos) / 1_000_000);
         let created_ms = millis(meta.creation_timestamp).unwrap_or(0);
         Ok(PodInfo {

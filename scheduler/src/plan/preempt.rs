@@ -224,8 +224,8 @@ impl Core {
         }
         let mut cache = std::mem::take(&mut self.trials);
         let class = self.class(class_id);
-        let (needs, now) =
-            (PreemptionNeeds::new(class_id, class), NoFit { at: self.log.end(), versions: self.versions(class) });
+        let needs = PreemptionNeeds::new(class_id, class);
+        let now = NoFit { at: self.log.end(), versions: self.versions(class) };
         if cache.fit_nowhere.get(&needs).is_some_and(|no_fit| self.still_fits_nowhere(class, no_fit)) {
             cache.fit_nowhere.insert(needs, now);
             self.trials = cache;
@@ -329,7 +329,8 @@ impl Core {
         lower.sort_by_key(|(pod, entry)| (Reverse(entry.info.needs.priority), entry.info.started_ms, *pod));
         let violating = self.over_budget(&lower);
         let rest = (0..lower.len()).filter(|index| !violating.contains(index));
-        let (mut victims, mut violations) = (Vec::new(), 0);
+        let mut victims = Vec::new();
+        let mut violations = 0;
         for index in violating.iter().copied().chain(rest) {
             let Some((_, entry)) = lower.get(index) else { continue };
             trial.move_pod(entry, -1);
@@ -360,7 +361,8 @@ impl Core {
     /// Indexes into `pods` of the pods that would violate a budget if all `pods` ended in this order.
     fn over_budget(&self, pods: &[(PodId, &PodEntry)]) -> Vec<usize> {
         // `disruptions` maps the index of a budget to the number of its pods that would end.
-        let (mut disruptions, mut violating) = (HashMap::<usize, i64>::new(), Vec::new());
+        let mut disruptions = HashMap::<usize, i64>::new();
+        let mut violating = Vec::new();
         // Terminating pods are skipped, because `Budget::allowed` already accounts for them.
         for (index, (_, entry)) in pods.iter().enumerate().filter(|(_, (_, entry))| !entry.info.terminating) {
             let needs = &entry.info.needs;

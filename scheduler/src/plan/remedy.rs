@@ -46,7 +46,8 @@ pub struct Remedy {
 impl Core {
     /// Returns a remedy for every node of an explanation, and the number of nodes on which it looked for pods to end.
     pub fn remedies(&self, pod: PodId, explanation: &Explanation) -> (Vec<Remedy>, usize) {
-        let (mut all, mut trials) = (Vec::with_capacity(explanation.nodes.len()), Vec::new());
+        let mut all = Vec::with_capacity(explanation.nodes.len());
+        let mut trials = Vec::new();
         for (index, verdict) in explanation.nodes.iter().enumerate() {
             let (remedy, trial) = self.advise(pod, index, verdict);
             all.push(remedy);
@@ -166,7 +167,8 @@ impl Core {
             let size = self.allocatable_of(name, &short.resource);
             let text = |amount| amount_text(&short.resource, amount);
             if size < short.requested {
-                let (has, asks) = (text(size), text(short.requested));
+                let has = text(size);
+                let asks = text(short.requested);
                 return format!(
                     "no end of pods helps: all of the node is {has} {}, the pod asks for {asks}",
                     short.resource

@@ -33,7 +33,9 @@ impl Svg {
     fn text(&mut self, x: f64, y: f64, text: &str, how: Text) {
         let weight = if how.bold { " font-weight=\"600\"" } else { "" };
         let turn = if how.upright { format!(" transform=\"rotate(-90 {x:.1} {y:.1})\"") } else { String::new() };
-        let (size, colour, anchor) = (how.size, how.colour, how.anchor);
+        let size = how.size;
+        let colour = how.colour;
+        let anchor = how.anchor;
         let _ = writeln!(
             self.body,
             "<text x=\"{x:.1}\" y=\"{y:.1}\" font-size=\"{size}\" fill=\"{colour}\" text-anchor=\"{anchor}\"{weight}{turn}>{}</text>",
@@ -87,7 +89,8 @@ impl Svg {
     }
 
     fn finish(self, height: f64) -> String {
-        let (title, about) = (escape(&self.title), escape(&self.about));
+        let title = escape(&self.title);
+        let about = escape(&self.about);
         format!(
             "<svg xmlns=\"http://www.w3.org/2000/svg\" viewBox=\"0 0 {WIDTH} {height:.0}\" role=\"img\" aria-labelledby=\"title about\" \
              font-family=\"system-ui, -apple-system, 'Segoe UI', Roboto, 'DejaVu Sans', sans-serif\">\n\
@@ -197,7 +200,8 @@ impl Scale {
 
     fn ticks(&self) -> Vec<f64> {
         if self.log {
-            let (from, to) = (self.low.log10().round() as i32, self.high.log10().round() as i32);
+            let from = self.low.log10().round() as i32;
+            let to = self.high.log10().round() as i32;
             return (from..=to).map(|power| 10f64.powi(power)).collect();
         }
         let step = step(self.high - self.low);
@@ -220,7 +224,10 @@ pub type Series = (String, Vec<(f64, f64)>);
 /// Draws a line with marks for each series.
 pub fn lines(title: &str, about: &str, x: &Axis, y: &Axis, all: &[Series]) -> String {
     let mut svg = Svg::new(title, about);
-    let (left, right, top, bottom) = (70.0, WIDTH - 180.0, 66.0, 330.0);
+    let left = 70.0;
+    let right = WIDTH - 180.0;
+    let top = 66.0;
+    let bottom = 330.0;
     let points = || all.iter().flat_map(|(_, points)| points);
     let across = Scale::new(x, points().map(|point| point.0), (left, right));
     let up = Scale::new(y, points().map(|point| point.1), (bottom, top));
@@ -238,7 +245,8 @@ pub fn lines(title: &str, about: &str, x: &Axis, y: &Axis, all: &[Series]) -> St
     svg.text((left + right) / 2.0, bottom + 42.0, &x.label, MIDDLE);
     svg.text(20.0, (top + bottom) / 2.0, &y.label, Text { upright: true, ..MIDDLE });
     for (at, (name, points)) in all.iter().enumerate() {
-        let (colour, dash) = (COLOURS[at % COLOURS.len()], DASHES[at % DASHES.len()]);
+        let colour = COLOURS[at % COLOURS.len()];
+        let dash = DASHES[at % DASHES.len()];
         let usable = points.iter().filter(|(_, value)| !y.log || *value > 0.0);
         let places: Vec<(f64, f64)> = usable.map(|(a, b)| (across.place(*a), up.place(*b))).collect();
         svg.path(&places, Some((colour, dash)), "none");
@@ -273,7 +281,9 @@ const NAMES: f64 = 150.0;
 pub fn stacked(title: &str, about: &str, parts: &[(&str, &str)], rows: &[(String, Vec<f64>)]) -> String {
     let mut svg = Svg::new(title, about);
     legend(&mut svg, 74.0, parts, false);
-    let (left, right, top) = (NAMES, WIDTH - 30.0, 90.0);
+    let left = NAMES;
+    let right = WIDTH - 30.0;
+    let top = 90.0;
     for (at, (name, shares)) in rows.iter().enumerate() {
         let y = top + 28.0 * at as f64;
         svg.text(left - 8.0, y + 15.0, name, END);
@@ -305,7 +315,9 @@ pub fn dots(title: &str, about: &str, x: &Axis, names: &[&str], rows: &[(String,
     let mut svg = Svg::new(title, about);
     let colours: Vec<(&str, &str)> = names.iter().zip(COLOURS).map(|(name, colour)| (*name, colour)).collect();
     legend(&mut svg, 74.0, &colours, true);
-    let (left, right, top) = (NAMES, WIDTH - 40.0, 92.0);
+    let left = NAMES;
+    let right = WIDTH - 40.0;
+    let top = 92.0;
     let bottom = top + 26.0 * rows.len() as f64;
     let across = Scale::new(x, rows.iter().flat_map(|(_, values)| values.iter().copied()), (left, right));
     for tick in across.ticks() {
@@ -335,9 +347,12 @@ pub fn areas(title: &str, about: &str, x: &str, names: [&str; 2], panels: &[Pane
     let mut svg = Svg::new(title, about);
     let colours = [COLOURS[0], COLOURS[5]];
     legend(&mut svg, 74.0, &[(names[0], colours[0]), (names[1], colours[1]), ("free", FREE)], false);
-    let (wide, high, gap) = (332.0, 64.0, 44.0);
+    let wide = 332.0;
+    let high = 64.0;
+    let gap = 44.0;
     for (at, (name, points)) in panels.iter().enumerate() {
-        let (left, top) = (50.0 + (wide + 28.0) * (at % 2) as f64, 112.0 + (high + gap) * (at / 2) as f64);
+        let left = 50.0 + (wide + 28.0) * (at % 2) as f64;
+        let top = 112.0 + (high + gap) * (at / 2) as f64;
         svg.text(left, top - 7.0, name, Text { bold: true, ..START });
         svg.rect(left, top, wide, high, FREE);
         let last = points.last().map_or(1.0, |point| point.0 * (1.0 + 0.5 / points.len() as f64));

@@ -294,7 +294,8 @@ impl Common {
 
     /// The main parameters of the study, for the JSON file.
     fn parameters(&self, setup: &Setup) -> Value {
-        let (time, s) = (setup.options.time, |us: u64| us as f64 / SECOND_US as f64);
+        let time = setup.options.time;
+        let s = |us: u64| us as f64 / SECOND_US as f64;
         json!({
             "seed": setup.seed,
             "schedulers": setup.options.schedulers,

@@ -110,7 +110,8 @@ impl Workload {
     /// The offered load of each resource: the jobs' total work, divided by the work that the nodes could do until the
     /// last arrival. It is 0 for a resource that no node has.
     pub fn load(&self) -> [f64; RESOURCES] {
-        let (capacity, time) = (self.capacity(), self.last_submit_us().max(1) as f64);
+        let capacity = self.capacity();
+        let time = self.last_submit_us().max(1) as f64;
         let mut work = [0.0; RESOURCES];
         for job in &self.jobs {
             let unit = job.unit();
@@ -147,7 +148,8 @@ impl Workload {
     pub fn drop_impossible(&mut self) -> usize {
         let before = self.jobs.len();
         self.jobs.retain(|job| {
-            let (unit, mut left) = (job.unit(), job.count as usize);
+            let unit = job.unit();
+            let mut left = job.count as usize;
             self.nodes.iter().any(|node| {
                 left -= unit.how_often(node, left);
                 left == 0

@@ -106,7 +106,8 @@ pub struct Outcome {
 impl Outcome {
     /// Computes the statistics at the end of a run.
     pub fn of(strategy: String, workload: &Workload, world: &World) -> Outcome {
-        let (now_us, main) = (world.now_us(), workload.main_resource());
+        let now_us = world.now_us();
+        let main = workload.main_resource();
         let arrived: Vec<u32> =
             (0..workload.jobs.len() as u32).filter(|job| world.job(*job).submit_us <= now_us).collect();
         let waits = arrived.iter().map(|job| {

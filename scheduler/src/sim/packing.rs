@@ -106,7 +106,8 @@ impl Filling {
 
     /// The used share of the resource that is used most.
     fn load(&self) -> f64 {
-        let (all, free) = (self.capacity.iter().copied().sum::<Amounts>(), self.free.iter().copied().sum::<Amounts>());
+        let all = self.capacity.iter().copied().sum::<Amounts>();
+        let free = self.free.iter().copied().sum::<Amounts>();
         (0..RESOURCES).map(|resource| share(all.0[resource] - free.0[resource], all.0[resource])).fold(0.0, f64::max)
     }
 
@@ -172,8 +173,10 @@ pub fn fill(filler: Filler, pods: &[Amounts], nodes: &[Amounts], seed: u64) -> P
     let equal = nodes.windows(2).all(|pair| pair[0] == pair[1]);
     let nodes_over_bound = nodes.first().filter(|_| equal).map(|node| nodes_needed(filler, &order, *node, seed));
     let mut filling = Filling::new(filler, nodes, seed);
-    let (mut first, mut largest) = (None, [None; LOADS.len()]);
-    let (capacity, mut offered) = (nodes.iter().copied().sum::<Amounts>(), Amounts::default());
+    let mut first = None;
+    let mut largest = [None; LOADS.len()];
+    let capacity = nodes.iter().copied().sum::<Amounts>();
+    let mut offered = Amounts::default();
     let is_oversubscribed = |offered: &Amounts| {
         (0..RESOURCES)
             .any(|resource| capacity.0[resource] > 0 && share(offered.0[resource], capacity.0[resource]) > 1.5)

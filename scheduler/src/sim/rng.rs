@@ -57,7 +57,8 @@ impl Rng {
 
     /// Returns a number from the standard normal distribution (Box and Muller).
     pub fn normal(&mut self) -> f64 {
-        let (radius, angle) = ((-2.0 * self.unit().ln()).sqrt(), std::f64::consts::TAU * self.unit());
+        let radius = (-2.0 * self.unit().ln()).sqrt();
+        let angle = std::f64::consts::TAU * self.unit();
         radius * angle.cos()
     }
 
@@ -115,7 +116,8 @@ pub fn gamma_cdf(x: f64, alpha: f64, beta: f64) -> f64 {
     if x <= 0.0 {
         return 0.0;
     }
-    let (mut term, mut sum) = (1.0 / alpha, 1.0 / alpha);
+    let mut term = 1.0 / alpha;
+    let mut sum = 1.0 / alpha;
     for step in 1..10_000 {
         term *= x / (alpha + f64::from(step));
         sum += term;

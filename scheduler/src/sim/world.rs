@@ -227,7 +227,8 @@ impl World {
     fn advance(&mut self, to_us: u64) {
         let time = to_us.saturating_sub(self.now_us);
         add(&mut self.account.free, self.free_total, time);
-        let (running, held) = (self.running_total.0[self.main], self.held_total.0[self.main]);
+        let running = self.running_total.0[self.main];
+        let held = self.held_total.0[self.main];
         self.series.add(self.now_us, to_us, [running, held]);
         self.now_us = self.now_us.max(to_us);
     }
@@ -314,7 +315,8 @@ impl World {
     /// # Errors
     /// When the node has too few free resources, or the unit cannot claim resources there. Then nothing changes.
     pub fn claim(&mut self, job: JobId, unit: u32, node: u32, parts: usize) -> Result<(), Refused> {
-        let (all_parts, now_us) = (&self.jobs[job as usize].parts, self.now_us);
+        let all_parts = &self.jobs[job as usize].parts;
+        let now_us = self.now_us;
         let progress = &mut self.progress[job as usize];
         let Some(Unit::Open { node: place, since }) = progress.units.get_mut(unit as usize) else {
             return Err(Refused::NotOpen);
@@ -362,7 +364,8 @@ impl World {
     }
 
     fn start(&mut self, job: JobId, unit: u32) {
-        let (spec, now_us) = (&self.jobs[job as usize], self.now_us);
+        let spec = &self.jobs[job as usize];
+        let now_us = self.now_us;
         let progress = &mut self.progress[job as usize];
         let slot = &mut progress.units[unit as usize];
         let Unit::Open { node, since } = slot else { return };
@@ -378,7 +381,8 @@ impl World {
         if progress.started == spec.count {
             progress.complete_us = Some(now_us);
         }
-        let (amounts, end_us) = (spec.unit(), now_us + spec.duration_us);
+        let amounts = spec.unit();
+        let end_us = now_us + spec.duration_us;
         self.held_total -= amounts;
         self.running_total += amounts;
         self.push(end_us, WorldEvent::Ended(job, unit));
@@ -471,7 +475,8 @@ impl World {
                 return Err(format!("node {node} is overcommitted: free is {:?}, taken {:?}", free.0, used.0));
             }
         }
-        let (all, free) = (used.into_iter().sum::<Amounts>(), self.free.iter().copied().sum::<Amounts>());
+        let all = used.into_iter().sum::<Amounts>();
+        let free = self.free.iter().copied().sum::<Amounts>();
         if free != self.free_total || all != self.held_total + self.running_total || all + free != self.capacity {
             return Err(format!("sums differ: taken {:?}, free {:?}, capacity {:?}", all.0, free.0, self.capacity.0));
         }

@@ -167,7 +167,8 @@ impl World {
         };
         let by_label = term.namespace_selector.is_some()
             && selector_matches(term.namespace_selector.as_ref(), self.namespaces.get(namespace).unwrap_or(&none));
-        let (own, labels) = (&holder.meta().labels, &other.meta().labels);
+        let own = &holder.meta().labels;
+        let labels = &other.meta().labels;
         (by_name || by_label)
             && selector_matches(term.label_selector.as_ref(), labels)
             && keys_match(&term.match_label_keys, true, own, labels)

@@ -17,7 +17,8 @@ impl World {
     /// the longest valid order found.
     pub fn bind_in_some_order(&mut self, bindings: &[(Pod, String)]) -> Result<(), String> {
         let before = self.pods.len();
-        let (mut dead_ends, mut longest_path) = (BTreeSet::new(), Vec::new());
+        let mut dead_ends = BTreeSet::new();
+        let mut longest_path = Vec::new();
         let mut path = Vec::new();
         if self.bind_rest(bindings, &mut path, &mut dead_ends, &mut longest_path) {
             return Ok(());

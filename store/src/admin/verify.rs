@@ -135,7 +135,8 @@ fn restore_in_memory(disk: &Arc<dyn Disk>, data_dir: &Path, identity: Identity) 
     let machine = StateMachine::new();
     let shared = machine.shared();
     let mut core = Core::<_, ()>::open(disk, data_dir, Settings::new(identity), &Boot::Join, machine)?;
-    let (snapshot_index, usable_snapshots) = (core.applied(), core.snapshot_starts());
+    let snapshot_index = core.applied();
+    let usable_snapshots = core.snapshot_starts();
     core.advance(&mut NoCallers)?;
     let store = shared.read();
     let (hash, revision) = store.hash(0).unwrap_or((0, store.revision()));

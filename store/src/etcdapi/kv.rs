@@ -61,7 +61,8 @@ impl<R: Replicator> UnaryService<Bytes> for Call<R> {
     type Future = BoxFuture<Response<Reply>, Status>;
 
     fn call(&mut self, request: Request<Bytes>) -> Self::Future {
-        let (api, method) = (Arc::clone(&self.0), self.1);
+        let api = Arc::clone(&self.0);
+        let method = self.1;
         Box::pin(async move {
             let (metadata, _, body) = request.into_parts();
             let reply = match method {

@@ -36,7 +36,8 @@ impl<R: Replicator, B> Service<Request<B>> for ProbeService<R> {
 
     fn call(&mut self, request: Request<B>) -> Self::Future {
         let api = Arc::clone(&self.0);
-        let (method, uri) = (request.method().clone(), request.uri().clone());
+        let method = request.method().clone();
+        let uri = request.uri().clone();
         Box::pin(async move {
             if method != Method::GET {
                 let mut refused = answer(StatusCode::METHOD_NOT_ALLOWED, "Method Not Allowed\n".to_owned());

@@ -96,7 +96,8 @@ impl<R: Replicator> LeaseService<R> {
             async move { api.renew(request?.id).await }
         });
         // If the server stops, end the stream with an error. After the client's last request, end it normally.
-        let (api, stopping) = (Arc::clone(&self.0), self.0.stopping());
+        let api = Arc::clone(&self.0);
+        let stopping = self.0.stopping();
         let last = futures_util::stream::once(std::future::ready(()))
             .filter_map(move |()| std::future::ready(api.is_stopping().then(|| Err(Refused::Stopped.into()))));
         Ok(Response::new(Box::pin(answers.take_until(stopping).chain(last))))
@@ -334,7 +335,8 @@ impl<R: Replicator> EtcdApi<R> {
         };
         let pieces = run_blocking(move || exporting.start()).await?;
         let header = self.header(revision);
-        let (mut hasher, mut remaining_bytes) = (Sha256::new(), pieces.bytes());
+        let mut hasher = Sha256::new();
+        let mut remaining_bytes = pieces.bytes();
         // The last piece is the digest of the whole file, as etcd's clients expect.
         let answers = pieces.map(Some).chain([None]).map(move |piece| {
             let blob = match piece {

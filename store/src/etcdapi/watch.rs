@@ -133,7 +133,8 @@ struct Reader<R> {
 impl<R: Replicator> Reader<R> {
     async fn run(mut self, wants_leader: bool) {
         let mut leader_check = tokio::time::interval(LEADER_CHECK);
-        let (mut checks_without_leader, mut has_more_requests) = (0, true);
+        let mut checks_without_leader = 0;
+        let mut has_more_requests = true;
         let mut stopping = std::pin::pin!(self.api.stopping());
         let reason = loop {
             // Wait while the client has too many unread responses, because each new request would add a response.

@@ -43,7 +43,9 @@ impl<'a> Entry<'a> {
     /// invalid.
     pub fn read(block: &'a [u8], offset: usize) -> Option<Self> {
         let mut fields = Fields::new("block", block.get(offset..).filter(|rest| !rest.is_empty())?);
-        let (lifetime, sub, is_tombstone) = (fields.varint().ok()?, fields.varint().ok()?, fields.varint().ok()?);
+        let lifetime = fields.varint().ok()?;
+        let sub = fields.varint().ok()?;
+        let is_tombstone = fields.varint().ok()?;
         let len = fields.varint().ok()?;
         let encoded = fields.take(len).ok()?;
         let main = KeyValue::decode(encoded).ok()?.mod_revision;
@@ -61,7 +63,8 @@ impl Block {
     /// Compresses versions, each with the revision from which it is dead. Returns the block, and the offset of each
     /// version in the decompressed block.
     pub fn new(versions: &[(i64, Version)]) -> (Self, Vec<u32>) {
-        let (mut bytes, mut offsets) = (Vec::new(), Vec::with_capacity(versions.len()));
+        let mut bytes = Vec::new();
+        let mut offsets = Vec::with_capacity(versions.len());
         for (dead_from, version) in versions {
             offsets.push(bytes.len() as u32);
             put_varint(&mut bytes, dead_from.wrapping_sub(version.at.main) as u64);
@@ -194,7 +197,8 @@ mod tests {
         ];
         let (block, offsets) = Block::new(&versions);
         assert!(block.bytes() < 1_000 && block.first_dead_from == 2);
-        let (block, mut blocks) = (Arc::new(block), Decompressor::default());
+        let block = Arc::new(block);
+        let mut blocks = Decompressor::default();
         let mut next = 0;
         for ((dead_from, version), offset) in versions.iter().zip(offsets) {
             assert_eq!(next, offset as usize);

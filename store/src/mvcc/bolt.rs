@@ -52,7 +52,8 @@ fn page(id: u64, flags: u16, count: usize, body: &[u8]) -> Vec<u8> {
 
 /// Encodes a leaf page. Each entry has flags, a key and a value.
 fn leaf(id: u64, entries: &[(u32, Vec<u8>, Vec<u8>)]) -> Vec<u8> {
-    let (mut body, mut data) = (Vec::new(), Vec::new());
+    let mut body = Vec::new();
+    let mut data = Vec::new();
     for (index, (flags, key, value)) in entries.iter().enumerate() {
         let offset = (entries.len() - index) * ELEMENT_BYTES + data.len();
         for number in [*flags, offset as u32, key.len() as u32, value.len() as u32] {
@@ -184,7 +185,9 @@ impl Exporting {
         let mut head = [meta(0, root, next_page, 0), meta(1, root, next_page, 1)].concat();
         head.append(&mut page(2, FREELIST, 0, &[]));
         let bytes = next_page * PAGE as u64;
-        let (head, tail, buffer) = (Some(head), Some(tail), Bytes::new());
+        let head = Some(head);
+        let tail = Some(tail);
+        let buffer = Bytes::new();
         Export { log: self.log, leaves: leaves.into_iter(), head, tail, buffer, bytes }
     }
 
@@ -264,7 +267,8 @@ fn branches(nodes: &[(Vec<u8>, u64)], next_page: &mut u64, out: &mut Vec<u8>) ->
     let per_page = (PAGE - HEADER_BYTES) / (ELEMENT_BYTES + 18);
     let mut level = Vec::new();
     for chunk in nodes.chunks(per_page) {
-        let (mut body, mut keys) = (Vec::new(), Vec::new());
+        let mut body = Vec::new();
+        let mut keys = Vec::new();
         for (index, (key, child)) in chunk.iter().enumerate() {
             let offset = (chunk.len() - index) * ELEMENT_BYTES + keys.len();
             body.extend((offset as u32).to_le_bytes());
@@ -426,7 +430,8 @@ impl<'a> File<'a> {
         depth: usize,
         visit: &mut dyn FnMut(&'a [u8], &'a [u8]) -> Result<(), ImportError>,
     ) -> Result<(), ImportError> {
-        let (flags, count) = (u16::from_le_bytes(number(page, 8)?), u16::from_le_bytes(number(page, 10)?));
+        let flags = u16::from_le_bytes(number(page, 8)?);
+        let count = u16::from_le_bytes(number(page, 10)?);
         for index in 0..usize::from(count) {
             let element_offset = HEADER_BYTES + index * ELEMENT_BYTES;
             let slice = |from: usize, len: usize| {
@@ -438,11 +443,9 @@ impl<'a> File<'a> {
                 })
             };
             if flags & LEAF != 0 {
-                let (pos, key, value) = (
-                    u32_at(page, element_offset + 4)?,
-                    u32_at(page, element_offset + 8)? as usize,
-                    u32_at(page, element_offset + 12)?,
-                );
+                let pos = u32_at(page, element_offset + 4)?;
+                let key = u32_at(page, element_offset + 8)? as usize;
+                let value = u32_at(page, element_offset + 12)?;
                 let from = element_offset + pos as usize;
                 visit(slice(from, key)?, slice(from.saturating_add(key), value as usize)?)?;
             } else if flags & BRANCH != 0 {

@@ -37,7 +37,8 @@ impl Store {
     /// Watchers cannot get the event of a freed version. So the thread that delivers watch events calls this function,
     /// and only after it has delivered the events of the dead versions.
     pub fn sweep(&mut self, max_versions: usize) -> bool {
-        let (mut dead, mut blocks) = (Vec::new(), Decompressor::default());
+        let mut dead = Vec::new();
+        let mut blocks = Decompressor::default();
         for queue in [&mut self.replaced, &mut self.short_lived] {
             while dead.len() < max_versions
                 && let Some(at) = queue.pop_dead(self.compacted, &mut blocks)

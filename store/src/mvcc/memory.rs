@@ -21,7 +21,8 @@ impl Store {
     /// The memory that each part of the state takes. Reads the whole state.
     pub fn memory(&self) -> Memory {
         let (plain, log) = self.log.memory();
-        let (replaced, short_lived) = (self.replaced.memory(), self.short_lived.memory());
+        let replaced = self.replaced.memory();
+        let short_lived = self.short_lived.memory();
         let queues = replaced.1 + short_lived.1;
         Memory { plain, compressed: replaced.0 + short_lived.0, log, index: self.index.memory(), queues }
     }

@@ -113,14 +113,17 @@ impl Restore {
         match kind {
             b'L' => {
                 while !rest.0.is_empty() {
-                    let (id, ttl, remaining) = (rest.u64()? as i64, rest.u64()? as i64, rest.u64()? as i64);
+                    let id = rest.u64()? as i64;
+                    let ttl = rest.u64()? as i64;
+                    let remaining = rest.u64()? as i64;
                     let lease = Lease { ttl, remaining, epoch: rest.u64()?, ..Lease::default() };
                     self.store.leases.restore(id, lease);
                 }
             }
             b'A' => {
                 while !rest.0.is_empty() {
-                    let (member, kind) = (rest.u64()?, rest.u32()? as i32);
+                    let member = rest.u64()?;
+                    let kind = rest.u32()? as i32;
                     self.store.set_alarm(member, kind, true);
                 }
             }
@@ -130,7 +133,8 @@ impl Restore {
                 }
             }
             b'E' => {
-                let (expected, actual) = (rest.u64()?, self.store.log.len() as u64);
+                let expected = rest.u64()?;
+                let actual = self.store.log.len() as u64;
                 if expected != actual {
                     return Err(format!("it ends after {actual} versions where {expected} were written"));
                 }

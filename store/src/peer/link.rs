@@ -159,8 +159,10 @@ impl Sender {
 
     /// Sends a snapshot's file and its message in a separate task, and reports the result to the replica.
     fn send_snapshot(&self, message: Message, channel: Channel) {
-        let (identity, to, inbox, snapshots) =
-            (self.identity, self.to, Arc::clone(&self.inbox), self.snapshots.clone());
+        let identity = self.identity;
+        let to = self.to;
+        let inbox = Arc::clone(&self.inbox);
+        let snapshots = self.snapshots.clone();
         tokio::spawn(async move {
             let sending = tokio::time::timeout(SNAPSHOT_TIMEOUT, send_snapshot(identity, message, channel, snapshots));
             let result = sending.await.unwrap_or_else(|_| Err("it took too long".to_owned()));
@@ -183,7 +185,9 @@ async fn send_snapshot(
     snapshots: Snapshots,
 ) -> Result<u64, String> {
     let metadata = message.get_snapshot().get_metadata();
-    let (index, term, to) = (metadata.index, metadata.term, message.to);
+    let index = metadata.index;
+    let term = metadata.term;
+    let to = message.to;
     // Four pieces of half a MiB are enough to keep the disk busy while the network sends.
     let (pieces, stream) = mpsc::channel(4);
     let reading = tokio::task::spawn_blocking(move || {

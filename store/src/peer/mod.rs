@@ -119,7 +119,8 @@ impl Transport for Links {
     fn send(&self, messages: Vec<Message>) {
         let links = self.links.lock().unwrap_or_else(PoisonError::into_inner);
         for message in messages {
-            let (to, is_snapshot) = (message.to, message.get_msg_type() == MessageType::MsgSnapshot);
+            let to = message.to;
+            let is_snapshot = message.get_msg_type() == MessageType::MsgSnapshot;
             let sent = links.get(&to).is_some_and(|link| link.queue.try_send(message).is_ok());
             if !sent {
                 self.inbox.tell(if is_snapshot { Input::SnapshotSent(to, false) } else { Input::Unreachable(to) });
@@ -132,7 +133,9 @@ impl Transport for Links {
     }
 
     fn change_at_leader(&self, leader: &Member, change: ChangeRecord) -> ChangeAtLeader {
-        let (identity, tls, leader) = (self.identity, self.tls.clone(), leader.clone());
+        let identity = self.identity;
+        let tls = self.tls.clone();
+        let leader = leader.clone();
         Box::pin(async move {
             let lost = |_| MemberError::from(ProposeError::Timeout);
             let url = leader.peer_urls.first().ok_or(ProposeError::NoLeader)?;

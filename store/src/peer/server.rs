@@ -82,7 +82,9 @@ impl PeerService {
         };
         check_version(text("minipod-peer-version"))?;
         self.snapshots()?;
-        let (cluster, from, to) = (number("minipod-cluster")?, number("minipod-from")?, number("minipod-to")?);
+        let cluster = number("minipod-cluster")?;
+        let from = number("minipod-from")?;
+        let to = number("minipod-to")?;
         let identity = self.replica.identity();
         if cluster != identity.cluster_id {
             return Err(Status::failed_precondition(format!(

@@ -230,7 +230,9 @@ impl<M: Machine, W> Core<M, W> {
                 return;
             }
         }
-        let (from, kind, queued) = (message.from, message.get_msg_type(), self.node.raft.msgs.len());
+        let from = message.from;
+        let kind = message.get_msg_type();
+        let queued = self.node.raft.msgs.len();
         if let Err(error) = self.node.step(message) {
             tracing::debug!(%error, "raft dropped a message");
         }

@@ -42,7 +42,9 @@ impl<M: Machine, W> Core<M, W> {
     /// Submits the proposals that were not yet submitted to this leader in this term. The commands share one message,
     /// and those that do not fit wait for the next call.
     fn submit_proposals(&mut self, term_and_leader: (u64, u64)) {
-        let (member_id, epoch, floor) = (self.id(), self.state.epoch, self.proposals.floor());
+        let member_id = self.id();
+        let epoch = self.state.epoch;
+        let floor = self.proposals.floor();
         let mut batch = Vec::new();
         let mut bytes = 0;
         for (number, pending) in self.proposals.iter_mut() {

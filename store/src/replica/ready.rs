@@ -127,7 +127,8 @@ impl<M: Machine, W> Core<M, W> {
         let mut markers = Vec::new();
         let mut installed = None;
         if !snapshot.is_empty() {
-            let (index, term) = (snapshot.get_metadata().index, snapshot.get_metadata().term);
+            let index = snapshot.get_metadata().index;
+            let term = snapshot.get_metadata().term;
             // Raft treats the entries of a snapshot as committed, but reports the new commit index only in a later hard
             // state.
             self.state.hard.commit = self.state.hard.commit.max(index);
@@ -185,7 +186,8 @@ impl<M: Machine, W> Core<M, W> {
         tracing::info!(index = meta.index, term = meta.term, "took over a snapshot from the leader");
         // The snapshot may include proposals for which callers on this member still wait. The snapshot does not contain
         // their results, so these callers get an error.
-        let (me, epoch) = (self.id(), self.state.epoch);
+        let me = self.id();
+        let epoch = self.state.epoch;
         let sessions = &self.sessions;
         for lost in self.proposals.settle_where(|number, _| sessions.was_admitted(me, epoch, number)) {
             out.answer(lost.waiter, Reply::Lost(ProposeError::LeaderChanged));
@@ -276,7 +278,8 @@ impl<M: Machine, W> Core<M, W> {
     }
 
     fn confirm_reads(&mut self, states: Vec<ReadState>) {
-        let (me, epoch) = (self.id(), self.state.epoch);
+        let me = self.id();
+        let epoch = self.state.epoch;
         for state in states {
             if let Some((_, id)) = ProposalId::decode(&state.request_ctx)
                 && (id.member_id, id.epoch) == (me, epoch)

@@ -128,7 +128,8 @@ impl Starter {
         core: Core<M, Waiter>,
         transport: impl FnOnce(&Replica) -> Arc<dyn Transport>,
     ) -> std::io::Result<()> {
-        let (replica, ended) = (&self.replica, self.ended.clone());
+        let replica = &self.replica;
+        let ended = self.ended.clone();
         let transport = transport(replica);
         let _ = replica.inner.transport.set(Arc::clone(&transport));
         let identity = core.settings.identity;
@@ -561,7 +562,8 @@ impl<M: Machine> Runner<M> {
 
     fn start_snapshot(&mut self) {
         let Some(job) = self.core.snapshot_job() else { return };
-        let (inbox, timed) = (Arc::clone(&self.inbox), self.core.settings.timed.clone());
+        let inbox = Arc::clone(&self.inbox);
+        let timed = self.core.settings.timed.clone();
         let started = std::thread::Builder::new().name("store-snapshot".to_owned()).spawn(move || {
             // On a busy machine, the snapshot must not delay the clients' writes. Linux lowers the priority of this
             // thread alone. If it refuses, the snapshot is written all the same.

@@ -115,7 +115,8 @@ impl Header {
         let magic = fields.take(8);
         let version = fields.u32();
         let (_, cluster, member) = (fields.u32(), fields.u64(), fields.u64());
-        let (sequence, nonce) = (fields.u64(), fields.u64());
+        let sequence = fields.u64();
+        let nonce = fields.u64();
         let _ = (fields.u64(), fields.u32());
         let crc = fields.u32();
         if magic != Some(&HEADER_MAGIC[..]) || crc != Some(crc32fast::hash(&bytes[..HEADER - 4])) {
@@ -200,7 +201,8 @@ pub fn record_at(segment: &[u8], nonce: u64, offset: u64) -> Option<(&[u8], u64)
     if fields.take(4)? != RECORD_MAGIC {
         return None;
     }
-    let (length, crc) = (fields.u32()?, fields.u32()?);
+    let length = fields.u32()?;
+    let crc = fields.u32()?;
     let from = start + RECORD_HEADER;
     let payload = segment.get(from..from.checked_add(usize::try_from(length).ok()?)?)?;
     (record_crc(nonce, offset, length, payload) == crc)
@@ -225,17 +227,24 @@ pub fn next_valid_record(segment: &[u8], nonce: u64, offset: u64) -> Option<u64>
 #[must_use]
 pub fn decode_record(payload: &[u8]) -> Option<Record> {
     let mut fields = Fields(payload);
-    let (term, vote, commit, epoch) = (fields.u64()?, fields.u64()?, fields.u64()?, fields.u64()?);
-    let (markers, entries) = (fields.u32()?, fields.u32()?);
+    let term = fields.u64()?;
+    let vote = fields.u64()?;
+    let commit = fields.u64()?;
+    let epoch = fields.u64()?;
+    let markers = fields.u32()?;
+    let entries = fields.u32()?;
     let mut record = Record { state: State { hard: HardState { term, vote, commit }, epoch }, ..Record::default() };
     for _ in 0..markers {
-        let (index, term) = (fields.u64()?, fields.u64()?);
+        let index = fields.u64()?;
+        let term = fields.u64()?;
         record.markers.push(Marker { index, term, installed: fields.u8()? != 0 });
     }
     for _ in 0..entries {
         let entry_type = i32::from(fields.u8()?);
-        let (term, index) = (fields.u64()?, fields.u64()?);
-        let (context_len, data_len) = (fields.u32()?, fields.u32()?);
+        let term = fields.u64()?;
+        let index = fields.u64()?;
+        let context_len = fields.u32()?;
+        let data_len = fields.u32()?;
         let context = fields.take(usize::try_from(context_len).ok()?)?.to_vec();
         let data = fields.take(usize::try_from(data_len).ok()?)?.to_vec();
         record.entries.push(Entry { entry_type, term, index, data, context, ..Entry::default() });

@@ -367,7 +367,9 @@ impl Wal {
         if !self.options.prepare_ahead {
             return;
         }
-        let (disk, path, len) = (Arc::clone(&self.disk), self.dir.join(SPARE), self.options.segment_len);
+        let disk = Arc::clone(&self.disk);
+        let path = self.dir.join(SPARE);
+        let len = self.options.segment_len;
         // The thread sends only one result, so a capacity of 1 never blocks it.
         let (sender, receiver) = mpsc::sync_channel(1);
         let made = std::thread::Builder::new().name("wal-spare".to_owned()).spawn(move || {

@@ -212,7 +212,8 @@ impl Wal {
         let mut sealed = VecDeque::new();
         let mut current: Option<(ScannedSegment, Box<dyn DiskFile>)> = None;
         let last = sequences.last().copied();
-        let (mut unfinished, mut bytes) = (None, Vec::new());
+        let mut unfinished = None;
+        let mut bytes = Vec::new();
         for sequence in sequences.drain(..) {
             let path = dir.join(segment_name(sequence));
             let file = disk.open(&path)?;

@@ -65,7 +65,8 @@ impl Batch {
         let mut batch = Batch { from, through: store.revision(), compacted: store.compacted(), events: Vec::new() };
         let mut bytes = 0;
         let mut last = i64::MIN;
-        let (mut history, mut blocks) = (store.history(from), Decompressor::default());
+        let mut history = store.history(from);
+        let mut blocks = Decompressor::default();
         while let Some(version) = history.next() {
             let is_full = batch.events.len() >= BATCH_VERSIONS
                 || bytes >= BATCH_BYTES
@@ -416,7 +417,8 @@ impl Hub {
             let within = |(from, end): &KeyRange| **from <= *key && end.as_ref().is_none_or(|end| *key < **end);
             let ranges = by_range.iter().filter(|(range, _)| within(range)).flat_map(|(_, handles)| handles).copied();
             let handles: Vec<u64> = exact.chain(ranges).collect();
-            let (main, is_tombstone) = (event.version.at.main, event.version.is_tombstone);
+            let main = event.version.at.main;
+            let is_tombstone = event.version.is_tombstone;
             for handle in handles {
                 let Some(watcher) = watchers.get_mut(&handle) else { continue };
                 let filtered = if is_tombstone { watcher.no_delete } else { watcher.no_put };

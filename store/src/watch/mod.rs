@@ -196,7 +196,8 @@ struct HubThread {
 
 impl HubThread {
     fn run(&self, config: WatchConfig) {
-        let (mut next_progress, mut freed) = (Instant::now() + config.progress_interval, FreedBytes::default());
+        let mut next_progress = Instant::now() + config.progress_interval;
+        let mut freed = FreedBytes::default();
         while !self.stop.load(Ordering::Acquire) {
             let mut busy = self.deliver_and_replay();
             busy |= self.sweep(&mut freed);

@@ -124,7 +124,8 @@ impl Model {
                 _ => {}
             }
         }
-        let (mut pending, mut found) = (self.begin(), Vec::new());
+        let mut pending = self.begin();
+        let mut found = Vec::new();
         for op in &ops {
             match op {
                 PbTxnOpRequest::RequestPut(put) => pending.put(put),

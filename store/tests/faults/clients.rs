@@ -112,7 +112,8 @@ impl Worker {
     }
 
     async fn put(&mut self, member: &mut Client, key: &str) {
-        let (new, begun) = (self.next_value(), self.now_us());
+        let new = self.next_value();
+        let begun = self.now_us();
         let response = answer(member.put(key, new.to_string(), None)).await;
         self.record(key, begun, response.is_some(), Op::Put(new));
         if let Some(response) = response {
@@ -145,7 +146,8 @@ impl Worker {
 
     async fn exchange(&mut self, member: &mut Client, key: &str) {
         let Some(expected) = self.known.get(key).copied() else { return self.get(member, key).await };
-        let (new, begun) = (self.next_value(), self.now_us());
+        let new = self.next_value();
+        let begun = self.now_us();
         let txn = Txn::new()
             .when([Compare::value(key, CompareOp::Equal, expected.to_string())])
             .and_then([TxnOp::put(key, new.to_string(), None)])
@@ -173,7 +175,9 @@ impl Worker {
     /// Writes two keys in one transaction, and so in one revision.
     async fn pair(&mut self, member: &mut Client, key: &str) {
         let other = format!("k/{}", KEYS + self.rng.below(2));
-        let (new, second, begun) = (self.next_value(), self.next_value(), self.now_us());
+        let new = self.next_value();
+        let second = self.next_value();
+        let begun = self.now_us();
         let ops = [TxnOp::put(key, new.to_string(), None), TxnOp::put(&*other, second.to_string(), None)];
         let response = answer(member.txn(Txn::new().and_then(ops))).await;
         for (key, value) in [(key, new), (&*other, second)] {
@@ -188,7 +192,8 @@ impl Worker {
     /// expiry of leases, with a simulated clock.
     async fn lease(&mut self, member: &mut Client, key: &str) {
         let Some(lease) = answer(member.lease_grant(86_400, None)).await else { return };
-        let (new, begun) = (self.next_value(), self.now_us());
+        let new = self.next_value();
+        let begun = self.now_us();
         let response = answer(member.put(key, new.to_string(), Some(PutOptions::new().with_lease(lease.id())))).await;
         self.record(key, begun, response.is_some(), Op::Put(new));
         if let Some(response) = response {

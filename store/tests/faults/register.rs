@@ -70,7 +70,8 @@ pub fn check(mut calls: Vec<Call>) -> Result<(), String> {
     let (maybe, definite): (Vec<Call>, Vec<Call>) = calls.into_iter().partition(|call| call.maybe);
     let begin = Position { first: 0, ahead: Vec::new(), maybe: Vec::new(), state: None };
     let mut best = begin.clone();
-    let (mut seen, mut stack) = (HashSet::new(), vec![begin]);
+    let mut seen = HashSet::new();
+    let mut stack = vec![begin];
     while let Some(position) = stack.pop() {
         if position.first == definite.len() {
             return Ok(());

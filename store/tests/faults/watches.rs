@@ -81,7 +81,8 @@ fn event(event: &etcd_client::Event) -> Event {
 /// Watches one member after the other, from revision 2 on, which is the first write. Ends when it has everything up to
 /// the revision in `end` (0: not known yet), or at the time `until`.
 pub async fn watch(mut members: Vec<Client>, scope: Scope, end: Arc<AtomicI64>, until: Instant) -> Vec<Item> {
-    let (mut items, mut seen_revision) = (Vec::new(), 1);
+    let mut items = Vec::new();
+    let mut seen_revision = 1;
     let is_done = |seen_revision: i64| {
         let end = end.load(Ordering::SeqCst);
         (end > 0 && seen_revision >= end) || Instant::now() > until
@@ -154,7 +155,8 @@ pub fn check_history(history: &[Event]) -> Result<(), String> {
 /// Makes the other seven checks, by comparing a watcher's messages with the whole history up to `end`.
 pub fn check(items: &[Item], scope: Scope, history: &[Event], end: i64) -> Result<(), String> {
     let due: Vec<&Event> = history.iter().filter(|event| scope.has(event)).collect();
-    let (mut next, mut seen_revision) = (0, 1);
+    let mut next = 0;
+    let mut seen_revision = 1;
     for item in items {
         match item {
             Item::Resumed(from) if *from != seen_revision + 1 => {

@@ -33,7 +33,8 @@ pub struct Checker {
 impl Checker {
     /// Checks a replica after it has done something.
     pub fn check_replica(&mut self, core: &Core<Chain, u64>) -> Result<(), String> {
-        let (id, machine) = (core.id(), core.machine());
+        let id = core.id();
+        let machine = core.machine();
         if let Some(wrong) = machine.wrong.first() {
             return Err(format!("member {id}: {wrong}"));
         }

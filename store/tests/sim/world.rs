@@ -348,7 +348,8 @@ impl World {
         match empty_directory(node, id, nonce) {
             Ok(Some(record)) if injected_bug != Some(InjectedBug::VoteWithoutData) => {
                 node.incarnation += 1;
-                let (before, now) = (Answers::new(), Answers::new());
+                let before = Answers::new();
+                let now = Answers::new();
                 node.waiting = Some(Waiting { record, to_ask: others(&node.boot, id), before, now });
                 let incarnation = node.incarnation;
                 self.schedule(1, Event::Ask { node: id, incarnation });
@@ -471,7 +472,8 @@ impl World {
 
     /// Replaces a disk by an empty one.
     fn lose_disk(&mut self, id: u64) {
-        let (disk, wait) = (self.new_disk(), 100 + self.rng.below(3_000));
+        let disk = self.new_disk();
+        let wait = 100 + self.rng.below(3_000);
         self.tally.disks_lost += 1;
         self.lost = Some(id);
         let node = self.nodes.get_mut(&id).expect("the node");
@@ -605,7 +607,8 @@ impl World {
     }
 
     fn deliver(&mut self, message: Message) -> Result<(), String> {
-        let (from, to) = (message.from, message.to);
+        let from = message.from;
+        let to = message.to;
         if message.get_msg_type() == MessageType::MsgSnapshot {
             return self.deliver_snapshot(message);
         }
@@ -618,9 +621,11 @@ impl World {
     /// Copies the snapshot's file first. The receiver gets the message only after the file has arrived, and the sender
     /// gets the result.
     fn deliver_snapshot(&mut self, message: Message) -> Result<(), String> {
-        let (from, to) = (message.from, message.to);
+        let from = message.from;
+        let to = message.to;
         let metadata = message.get_snapshot().get_metadata();
-        let (index, term) = (metadata.index, metadata.term);
+        let index = metadata.index;
+        let term = metadata.term;
         let lost = self.rng.chance(self.loss_per_mille);
         let reachable = !lost && !self.cut.contains(&(from.min(to), from.max(to)));
         let bytes = self.nodes.get(&from).and_then(|node| node.core.as_ref()).and_then(|core| {
@@ -743,7 +748,8 @@ impl World {
         self.schedule(wait, Event::Change);
         let leader = self.nodes.iter().find(|(_, node)| node.core.as_ref().is_some_and(Core::is_leader));
         let Some((leader, node)) = leader else { return Ok(()) };
-        let (leader, core) = (*leader, node.core.as_ref().expect("it is up"));
+        let leader = *leader;
+        let core = node.core.as_ref().expect("it is up");
         let members = core.members().list();
         let learner = members.iter().find(|member| member.is_learner).cloned();
         let (kind, target) = match (learner, self.rng.below(4)) {

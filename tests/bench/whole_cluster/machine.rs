@@ -29,7 +29,8 @@ const END_TIMEOUT: Duration = Duration::from_secs(60);
 /// Runs this program with `arguments` in a new machine, and returns its output. Removes the machine in any case.
 pub async fn run(arguments: &[String]) -> Result<String, String> {
     let listen = |kind| signal(kind).map_err(|error| format!("listen for signals: {error}"));
-    let (mut interrupt, mut terminate) = (listen(SignalKind::interrupt())?, listen(SignalKind::terminate())?);
+    let mut interrupt = listen(SignalKind::interrupt())?;
+    let mut terminate = listen(SignalKind::terminate())?;
     let mut hangup = listen(SignalKind::hangup())?;
     let mut cgroups = Vec::new();
     let outcome = match create_cgroups(&mut cgroups) {

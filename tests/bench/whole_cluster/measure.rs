@@ -23,7 +23,8 @@ const AFTERMATH: Duration = Duration::from_secs(2);
 
 /// Prints the figures of the side that `rest` leads to. Fails unless all `daemons` have run until the end.
 pub async fn run(rest: &Rest, load: &Load, daemons: &[&str]) -> Result<(), String> {
-    let (rest_time, pods) = (Duration::from_secs(load.rest_s), u32::from(load.pods));
+    let rest_time = Duration::from_secs(load.rest_s);
+    let pods = u32::from(load.pods);
     warm_up(rest).await?;
     tokio::time::sleep(rest_time).await;
 
@@ -32,7 +33,8 @@ pub async fn run(rest: &Rest, load: &Load, daemons: &[&str]) -> Result<(), Strin
     let idle_cores = meter.cpu_s()? / meter.elapsed_s();
     let idle_kb = machine::pss_kb();
 
-    let (meter, mut times_ms) = (CpuMeter::start()?, Vec::new());
+    let meter = CpuMeter::start()?;
+    let mut times_ms = Vec::new();
     for number in 0..pods {
         tokio::time::sleep(PAUSE + KUBELET_PERIOD * number / pods).await;
         times_ms.push(millis(start_pod(rest, &format!("pod-{number}")).await?));
@@ -94,12 +96,14 @@ async fn until_status(rest: &Rest, path: &str, wanted: u16) {
 async fn start_pod(rest: &Rest, name: &str) -> Result<Duration, String> {
     let watch = format!("{PODS}?watch=1&fieldSelector=metadata.name={name}");
     let mut events = rest.open("GET", &watch, JSON, String::new()).await?.into_body();
-    let (body, began) = (pod(name).to_string(), Instant::now());
+    let body = pod(name).to_string();
+    let began = Instant::now();
     match rest.send("POST", PODS, JSON, body).await? {
         (201, _) => {}
         other => return Err(format!("create the pod {name}: {other:?}")),
     }
-    let (mut unread, mut last) = (Vec::new(), Vec::new());
+    let mut unread = Vec::new();
+    let mut last = Vec::new();
     while let Ok(Some(Ok(frame))) = tokio::time::timeout(wait::PATIENCE, events.frame()).await {
         unread.extend(frame.data_ref().into_iter().flatten());
         while let Some(end) = unread.iter().position(|byte| *byte == b'\n') {

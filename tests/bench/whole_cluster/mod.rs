@@ -85,7 +85,8 @@ pub async fn run_side(side: Side, load: &Load) -> Result<(), String> {
         }
         Side::Kubernetes => {
             let mut plane = kubernetes::start_control_plane().await?;
-            let (login, rest) = (plane.admin_kubeconfig(), Rest::to(plane.admin())?);
+            let login = plane.admin_kubeconfig();
+            let rest = Rest::to(plane.admin())?;
             with_logs_on_failure(&login, kubernetes::start_node(&mut plane)).await?;
             with_logs_on_failure(&login, measure::run(&rest, load, kubernetes::DAEMONS)).await
         }

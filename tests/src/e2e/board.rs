@@ -34,7 +34,8 @@ impl Board {
     /// A board for the pods `PREFIX-0`, `PREFIX-1` and so on.
     pub fn new(prefix: &'static str, pods: usize) -> Board {
         let slots = (0..pods).map(|_| Slot::default()).collect();
-        let (seen, moved) = (AtomicUsize::new(0), AtomicUsize::new(0));
+        let seen = AtomicUsize::new(0);
+        let moved = AtomicUsize::new(0);
         Board { prefix, start: Instant::now(), slots, seen, moved, more: Notify::new() }
     }
 
@@ -100,7 +101,8 @@ impl Board {
             let before = self.count();
             let more = tokio::time::timeout(patience, self.more.notified()).await;
             if more.is_err() && self.count() == before {
-                let (seen, pods) = (self.count(), self.pods());
+                let seen = self.count();
+                let pods = self.pods();
                 return Err(format!("{seen} of {pods} pods {}-N were seen, and none for {patience:?}", self.prefix));
             }
         }
@@ -110,7 +112,8 @@ impl Board {
     /// For each pod, the milliseconds from its create request until it appeared on its node. Sorted.
     pub fn latencies_ms(&self) -> Vec<f64> {
         let took = |slot: &Slot| {
-            let (created, seen) = (slot.created.load(Ordering::Relaxed), slot.seen.load(Ordering::Acquire));
+            let created = slot.created.load(Ordering::Relaxed);
+            let seen = slot.seen.load(Ordering::Acquire);
             (created > 0 && seen > 0).then(|| seen.saturating_sub(created) as f64 / 1e6)
         };
         let mut all: Vec<f64> = self.slots.iter().filter_map(took).collect();

@@ -94,7 +94,8 @@ pub async fn create(
     for connection in 0..CONNECTIONS {
         let channel = server.channel(like_client)?;
         for stream in 0..streams {
-            let (channel, board) = (channel.clone(), Arc::clone(board));
+            let channel = channel.clone();
+            let board = Arc::clone(board);
             let first = (connection * streams + stream) * together;
             // Each task has its own copies, whose names it can change.
             let mut templates: Vec<Object> = colours.iter().cycle().take(together.max(COLOURS)).cloned().collect();
@@ -182,7 +183,8 @@ pub async fn churn(client: Client, server: Target) -> Result<(), String> {
     let channel = server.channel(identity)?;
     let now = DeleteOptions { grace_seconds: Some(0), ..DeleteOptions::default() };
     for round in 0_usize.. {
-        let (node, waiting) = (format!("churn-{round}"), format!("churn-{round}"));
+        let node = format!("churn-{round}");
+        let waiting = format!("churn-{round}");
         // This node is too small for the measured pods, so none of them is bound to it and lost with it.
         let shape = hollow::Shape { name: &node, allocatable: &[("cpu", "50m"), ("pods", "1")], labels: &[] };
         let joined = HollowNode::join_as(channel.clone(), shape, Arc::new(|_| {})).await;

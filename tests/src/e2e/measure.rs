@@ -74,7 +74,8 @@ fn editor(user: &str) -> String {
 }
 
 fn figures(name: &str, board: &Board, before: &[(&str, f64)], after: &[(&str, f64)]) -> Figures {
-    let (latencies, pods) = (board.latencies_ms(), board.pods() as f64);
+    let latencies = board.latencies_ms();
+    let pods = board.pods() as f64;
     let mut figures = vec![
         (format!("{name}_pods_s"), pods / board.span_s()),
         (format!("{name}_p50_ms"), percentile(&latencies, 50)),

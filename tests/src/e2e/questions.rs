@@ -40,7 +40,8 @@ const BUDGET: &str = "apiVersion: policy/v1\nkind: PodDisruptionBudget\nmetadata
 /// # Errors
 /// When a process does not start, the API server refuses a request, or an answer is wrong.
 pub async fn run(store: Store, port: Port, dir: &Path, divisor: usize) -> Result<Figures, String> {
-    let (init, measured) = ((Shape::TooLarge, 1), (Shape::Default, 10_000 / divisor));
+    let init = (Shape::TooLarge, 1);
+    let measured = (Shape::Default, 10_000 / divisor);
     let nodes = 5_000 / divisor;
     let workload = Workload { name: NAME, nodes, zones: &["zone1"], init, measured, together: TOGETHER, churn: false };
     let plane = Plane::start(store, port, dir)?;
@@ -110,7 +111,8 @@ async fn evictions(client: &Client, divisor: usize) -> Result<Vec<f64>, String> 
     let names: Vec<String> = bound.iter().map(|pod| pod.name().to_owned()).take((EVICTED / divisor).max(10)).collect();
     let mut writers = JoinSet::new();
     for some in bound.chunks(bound.len().div_ceil(WRITERS).max(1)) {
-        let (some, client) = (some.to_vec(), client.clone());
+        let some = some.to_vec();
+        let client = client.clone();
         writers.spawn(async move {
             for mut pod in some {
                 pod.meta_mut().resource_version.clear();

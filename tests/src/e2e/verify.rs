@@ -26,7 +26,8 @@ pub async fn check(client: &Client, boards: &[&Board]) -> Result<(), String> {
             return Err(format!("{} pods came to a second node", board.moved()));
         }
         for index in 0..board.pods() {
-            let (name, seen) = (board.name(index), board.node(index).map(node_name));
+            let name = board.name(index);
+            let seen = board.node(index).map(node_name);
             let stored = bound.get(name.as_str()).copied().flatten();
             if stored.is_none() || stored != seen.as_deref() {
                 return Err(format!("pod {name} is bound to {stored:?} in the store, but was brought to {seen:?}"));

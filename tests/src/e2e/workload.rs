@@ -89,8 +89,10 @@ impl Workload {
     /// The same workload with all numbers of nodes and pods divided by `by`.
     #[must_use]
     pub fn divided(self, by: usize) -> Workload {
-        let (init, measured) = (self.init, self.measured);
-        let (init, measured) = ((init.0, init.1 / by), (measured.0, measured.1 / by));
+        let init = self.init;
+        let measured = self.measured;
+        let init = (init.0, init.1 / by);
+        let measured = (measured.0, measured.1 / by);
         Workload { nodes: self.nodes / by, init, measured, ..self }
     }
 

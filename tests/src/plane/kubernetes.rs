@@ -44,7 +44,8 @@ impl Plane {
     /// # Errors
     /// When a process cannot be started.
     pub async fn start_kubernetes_with_all_plugins(parent: &Path, flags: &[&str]) -> Result<(Plane, String), String> {
-        let (mut plane, port) = (Plane::empty(parent)?, free_port());
+        let mut plane = Plane::empty(parent)?;
+        let port = free_port();
         let etcd = plane.start_etcd()?;
         plane.write_login(port).map_err(|error| format!("write the login: {error}"))?;
         let mut arguments = vec![

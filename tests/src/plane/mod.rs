@@ -203,8 +203,10 @@ impl Plane {
 
     /// Starts etcd, and returns its address.
     fn start_etcd(&mut self) -> Result<String, String> {
-        let (client, peer) = (free_port(), free_port());
-        let (client, peer) = (format!("127.0.0.1:{client}"), format!("127.0.0.1:{peer}"));
+        let client = free_port();
+        let peer = free_port();
+        let client = format!("127.0.0.1:{client}");
+        let peer = format!("127.0.0.1:{peer}");
         let arguments = [
             self.flag("data-dir", "etcd"),
             format!("--listen-client-urls=http://{client}"),

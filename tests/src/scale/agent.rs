@@ -175,9 +175,11 @@ impl Agent {
         rotation: &Rotation,
         restarts: &mut mpsc::UnboundedReceiver<i32>,
     ) -> Result<Infallible, Failure> {
-        let (server, limit) = (rotation.current(), rotation.answer_timeout());
+        let server = rotation.current();
+        let limit = rotation.answer_timeout();
         let channel = Dialer { credentials: self.target.credentials() }.connect_within(server, limit).await?;
-        let (node, agent_id) = (Some(objects::node(self.index)), format!("{:032x}", self.index));
+        let node = Some(objects::node(self.index));
+        let agent_id = format!("{:032x}", self.index);
         let request = RegisterRequest { node, agent_id, ..RegisterRequest::default() }.encode_to_vec();
         let register = wire::unary(channel.clone(), "/minipod.v1.Nodes/Register", request.into());
         let registered: PartialRegisterResponse = timeout(limit, register).await??;

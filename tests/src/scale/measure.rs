@@ -71,10 +71,13 @@ impl Cluster {
     async fn start(nodes: usize, dir: &Path) -> Result<Cluster, String> {
         let plane = Plane::start(Store::Embedded, Port::Secure, dir)?;
         let servers = Servers::new([plane.admin().url()]).map_err(|error| error.to_string())?;
-        let (totals, board) = (Arc::new(Totals::default()), Arc::new(Board::new("pod", nodes * PODS_PER_NODE)));
+        let totals = Arc::new(Totals::default());
+        let board = Arc::new(Board::new("pod", nodes * PODS_PER_NODE));
         let login = |index| plane.login(&User::node(&load::node_name(index)).name, NODES);
         let logins: Vec<_> = (0..nodes).map(login).collect::<Result<_, _>>()?;
-        let (mut agents, mut restarts, start) = (JoinSet::new(), Vec::new(), Instant::now());
+        let mut agents = JoinSet::new();
+        let mut restarts = Vec::new();
+        let start = Instant::now();
         for (index, login) in logins.into_iter().enumerate() {
             sleep_until(start + JOINING.mul_f64(index as f64 / nodes as f64)).await;
             reach("sessions", &totals.sessions, index.saturating_sub(MAX_JOINING)).await?;
@@ -89,7 +92,8 @@ impl Cluster {
 
     /// Creates the pods, and waits until all of them run.
     async fn fill(&self) -> Result<Vec<(&'static str, f64)>, String> {
-        let (start, pods) = (Instant::now(), self.board.pods());
+        let start = Instant::now();
+        let pods = self.board.pods();
         let without_pods_mb = self.megabytes(kernel::rss_kb)?;
         load::create(self.plane.admin(), &self.board, Shape::Default, SCHEDULER, TOGETHER).await?;
         reach("running pods", &self.totals.running, pods).await?;
@@ -105,7 +109,9 @@ impl Cluster {
     async fn rest(&self) -> Result<Vec<(&'static str, f64)>, String> {
         sleep(SETTLE).await;
         let written = || kernel::written_bytes(self.plane.apiserver_pid()).ok_or("the API server has ended");
-        let (cpu_s, bytes, sessions) = (self.cpu_seconds(), written()?, self.totals.sessions.load(Relaxed));
+        let cpu_s = self.cpu_seconds();
+        let bytes = written()?;
+        let sessions = self.totals.sessions.load(Relaxed);
         sleep(REST).await;
         Ok(vec![
             ("rest_cpu_pct", (self.cpu_seconds() - cpu_s) / REST.as_secs_f64() * 100.0),
@@ -122,12 +128,14 @@ impl Cluster {
         let none = Query::all().with_fields("spec.nodeName=none");
         let revision = client.list::<Pod>(&none).await.map_err(|error| error.to_string())?.revision;
         let mut watcher = Watcher::open(self.plane.admin(), revision).await?;
-        let (rate, pods) = (self.restarts.len(), self.board.pods());
+        let rate = self.restarts.len();
+        let pods = self.board.pods();
         let events = rate * STREAM_S;
         // Each report is about another pod, so that the API server cannot merge two of them.
         let nodes = (0..events).filter_map(|event| self.board.node(event * pods / events));
         let senders: Vec<_> = nodes.map(|node| self.restarts[node].clone()).collect();
-        let (cpu_s, start) = (self.cpu_seconds(), Instant::now());
+        let cpu_s = self.cpu_seconds();
+        let start = Instant::now();
         let due = move |count: i32| start + Duration::from_secs_f64(f64::from(count) / rate as f64);
         tokio::spawn(async move {
             for (count, sender) in (1..).zip(senders) {
@@ -157,7 +165,8 @@ impl Cluster {
     /// Kills the API server and starts it again at once. Measures the time until every node has its pods and its routes
     /// in a new session.
     async fn kill(&mut self) -> Result<Vec<(&'static str, f64)>, String> {
-        let (start, before) = (Instant::now(), self.totals.sessions.load(Relaxed));
+        let start = Instant::now();
+        let before = self.totals.sessions.load(Relaxed);
         tokio::task::block_in_place(|| self.plane.restart_apiserver())?;
         reach("sessions", &self.totals.sessions, before + 1).await?;
         let first_s = start.elapsed().as_secs_f64();
@@ -182,7 +191,8 @@ impl Cluster {
 
 /// Waits until a count has reached a value. Fails if the count stands still for long.
 async fn reach(what: &str, count: &AtomicUsize, wanted: usize) -> Result<(), String> {
-    let (mut last, mut since) = (0, Instant::now());
+    let mut last = 0;
+    let mut since = Instant::now();
     loop {
         let now = count.load(Relaxed);
         if now >= wanted {

@@ -35,7 +35,8 @@ fn address(node: usize) -> String {
 
 /// The Node object with which a node registers.
 pub fn node(index: usize) -> Node {
-    let (name, id) = (node_name(index), format!("{index:032x}"));
+    let name = node_name(index);
+    let id = format!("{index:032x}");
     let node_address = |kind: &str, address| NodeAddress { r#type: kind.to_owned(), address };
     let image = |number| ContainerImage {
         names: vec![format!("example.com/app-{number}:1.0"), format!("example.com/app-{number}@sha256:{number:064x}")],

@@ -29,7 +29,8 @@ impl Load {
     pub fn start(addresses: &[Ipv4Addr], pause: Duration) -> Load {
         let mut load = Load { outcomes: Arc::default(), running: Arc::default(), clients: Vec::new() };
         for number in 0..CLIENTS {
-            let (outcomes, running) = (Arc::clone(&load.outcomes), Arc::downgrade(&load.running));
+            let outcomes = Arc::clone(&load.outcomes);
+            let running = Arc::downgrade(&load.running);
             let node = addresses[number % addresses.len()];
             let is_brief = number < addresses.len();
             load.clients.push(std::thread::spawn(move || {

@@ -183,7 +183,9 @@ impl Internet<'_> {
 
     /// Connects a machine that has just got a new namespace. Its link to the former switch stays, without an address.
     pub(super) fn plug_in(self, site: Site) {
-        let (number, name, machine) = (site as u8, self.0.netns(site as usize), self.machine(site));
+        let number = site as u8;
+        let name = self.0.netns(site as usize);
+        let machine = self.machine(site);
         machine.run("ip link set eth0 down; ip address flush dev eth0");
         if site.translations().is_none() {
             return self.lay_line(site, &name);

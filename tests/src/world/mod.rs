@@ -150,7 +150,8 @@ impl World {
     /// Creates a pod with the label `name`. It serves the files of [`World::shared_dir`] at the TCP port 8080, and
     /// appends all that comes to the UDP port 9000 to the file `heard` there.
     pub fn start_server(&self, name: &str, site: Site, has_host_network: bool) {
-        let (node, dir) = (site.name(), self.shared_dir().display().to_string());
+        let node = site.name();
+        let dir = self.shared_dir().display().to_string();
         self.create(&format!(
             "{{apiVersion: v1, kind: Pod, metadata: {{name: {name}, labels: {{name: {name}}}}}, spec: {{
               nodeName: {node}, hostNetwork: {has_host_network}, terminationGracePeriodSeconds: 0,
@@ -212,7 +213,8 @@ impl World {
     /// When minictl fails. The error has all that it has printed.
     pub fn try_minictl(&self, line: &str) -> Result<String, String> {
         let output = self.cluster.minictl(&Vec::from_iter(line.split(' ')));
-        let (printed, errors) = (text(&output.stdout), text(&output.stderr));
+        let printed = text(&output.stdout);
+        let errors = text(&output.stderr);
         if output.status.success() { Ok(printed) } else { Err(printed + &errors) }
     }
 

@@ -31,7 +31,8 @@ pub fn passes(name: &str, setup: &Setup, body: impl AsyncFnOnce(&mut Run)) {
 
 /// Starts a cluster, lets `body` break it, and checks the invariants.
 pub fn attempt(name: &str, setup: &Setup, body: impl AsyncFnOnce(&mut Run)) -> Result<(), Failure> {
-    let (seed, journal) = (number_in(SEED, 1), Arc::new(Journal::new()));
+    let seed = number_in(SEED, 1);
+    let journal = Arc::new(Journal::new());
     let runtime =
         tokio::runtime::Builder::new_multi_thread().worker_threads(2).enable_all().build().expect("a runtime");
     // The cluster outlives a panic of the test, so that its logs can be saved.

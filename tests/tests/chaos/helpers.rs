@@ -79,7 +79,8 @@ mod tests {
     }
 
     fn process(run: &str, pid: u32, start_ticks: u64) -> Process {
-        let (cgroup, command) = (format!("/node/uid/{run}"), format!("sh version-{pid}"));
+        let cgroup = format!("/node/uid/{run}");
+        let command = format!("sh version-{pid}");
         Process { pid, inner_pid: 1, start_ticks, command, namespaces: BTreeMap::new(), cgroup }
     }
 
@@ -97,7 +98,8 @@ mod tests {
 
     #[test]
     fn helpers_that_do_not_converge_are_found() {
-        let (mut sidecar, mut stable) = (Sidecar::default(), Revision { number: 1, ..Revision::default() });
+        let mut sidecar = Sidecar::default();
+        let mut stable = Revision { number: 1, ..Revision::default() };
         stable.template.container.args = vec!["version-1".to_owned()];
         sidecar.spec.template.container.args = vec!["version-2".to_owned()];
         (sidecar.status.stable_revision, sidecar.status.revisions) = (1, vec![stable]);

@@ -139,7 +139,9 @@ async fn convergence(run: &Run) -> Result<Vec<Pod>, String> {
         // After a fault the status may still be the old one, so the kernel must agree.
         let has_app = OwnContainers::of(pod, &processes).has_app();
         if pod.is_terminating() || !(pod.is_terminal() || waits_for_gang || (pod.condition_true("Ready") && has_app)) {
-            let (name, node, ends) = (pod.name(), pod.node_name(), pod.is_terminating());
+            let name = pod.name();
+            let node = pod.node_name();
+            let ends = pod.is_terminating();
             return Err(format!("the pod {name} on {node:?} (deleted: {ends}, app: {has_app}): {:#?}", pod.status()));
         }
     }
@@ -195,7 +197,8 @@ fn bounded(run: &mut Run) -> Vec<String> {
 /// A: pods that no strike concerned have the same processes as before, and their init containers did not run again.
 /// A release may change only their helpers.
 fn untouched(run: &Run, pods: &[Pod]) -> Vec<String> {
-    let (processes, mut broken) = (processes(run), Vec::new());
+    let processes = processes(run);
+    let mut broken = Vec::new();
     for (before, old_containers, old_marks) in
         run.baseline.pods.iter().filter(|(pod, ..)| !run.baseline.may_change(pod))
     {

@@ -35,7 +35,8 @@ fn plan(rng: &mut Rng, nodes: &[String], servers: &[String], schedulers: &[Strin
 }
 
 fn strike_at(rng: &mut Rng, daemon: &str) -> Strike {
-    let (name, way) = (|| daemon.to_owned(), if rng.bool() { Way::Sent } else { Way::Received });
+    let name = || daemon.to_owned();
+    let way = if rng.bool() { Way::Sent } else { Way::Received };
     let mut choices = vec![Strike::Kill(name()), Strike::Stop(name())];
     if !daemon.starts_with("scheduler") {
         choices.extend([Strike::Kill(name()), Strike::Cut(name()), Strike::CutOneWay(name(), way)]);

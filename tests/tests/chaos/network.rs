@@ -77,7 +77,8 @@ pub fn forget_connections(slot: &Slot, machine: usize) {
         // The columns are the two queues, the local address, and the peer's address.
         let ports: Vec<&str> =
             line.split_whitespace().skip(2).filter_map(|address| address.rsplit(':').next()).collect();
-        let (local, peer) = (ports[0], ports[1]);
+        let local = ports[0];
+        let peer = ports[1];
         drop_packets(slot, machine, Way::Sent, &format!("tcp sport {local} tcp dport {peer}"));
         drop_packets(slot, machine, Way::Received, &format!("tcp sport {peer} tcp dport {local}"));
     }
@@ -101,7 +102,8 @@ pub struct SlowLink {
 
 impl SlowLink {
     pub fn insert(slot: &Slot, machine: usize) -> SlowLink {
-        let (netns, socket) = (slot.switch_netns(), slot.data().join(format!("wire-{machine}")));
+        let netns = slot.switch_netns();
+        let socket = slot.data().join(format!("wire-{machine}"));
         at_switch(slot, &format!("ip link add slow{machine} up type bridge"));
         for (tap, bridge) in
             [(format!("near{machine}"), format!("slow{machine}")), (format!("far{machine}"), "switch".to_owned())]

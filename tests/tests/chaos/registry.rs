@@ -37,7 +37,8 @@ impl BadRegistry {
         let port = run.cluster.local.options().registry_port.expect("a port");
         let address = SocketAddr::from((run.slot().gateway(), port));
         let listener = TcpListener::bind(address).await.expect("the port is free");
-        let (is_mended, spoiled) = (watch::Sender::new(false), Arc::new(AtomicUsize::new(0)));
+        let is_mended = watch::Sender::new(false);
+        let spoiled = Arc::new(AtomicUsize::new(0));
         let proxy = Proxy { real: real.host.clone(), is_mended: is_mended.subscribe(), spoiled: Arc::clone(&spoiled) };
         tokio::spawn(async move {
             while let Ok((client, _)) = listener.accept().await {
@@ -72,7 +73,8 @@ struct Proxy {
 impl Proxy {
     /// Answers one request, which has no body.
     async fn answer(mut self, client: TcpStream) -> std::io::Result<()> {
-        let (mut client, mut request) = (BufReader::new(client), String::new());
+        let mut client = BufReader::new(client);
+        let mut request = String::new();
         while client.read_line(&mut request).await? > "\r\n".len() {}
         let mut real = TcpStream::connect(&self.real).await?;
         real.write_all(format!("{}\r\nConnection: close\r\n\r\n", request.trim_end()).as_bytes()).await?;

@@ -119,7 +119,8 @@ impl Run {
         let mut named = |prefix| {
             cluster.local.daemons().map(|(name, _)| name.clone()).filter(|name| name.starts_with(prefix)).collect()
         };
-        let (servers, schedulers) = (named("apiserver"), named("scheduler"));
+        let servers = named("apiserver");
+        let schedulers = named("scheduler");
         let loaded = cluster.minictl(&["image", "load", &cluster::image("busybox").to_string_lossy()]);
         assert!(loaded.status.success(), "{}", text(&loaded.stderr));
         let mut rng = Rng::with_seed(seed);
@@ -309,7 +310,8 @@ impl Run {
 
     /// Waits until the load's writer has got two more acknowledgements.
     pub async fn until_writes(&self) {
-        let (began, before) = (Instant::now(), lock(&self.load.counter).writes);
+        let began = Instant::now();
+        let before = lock(&self.load.counter).writes;
         wait::until_true("writes to be acknowledged", || lock(&self.load.counter).writes >= before + 2).await;
         self.journal.note(format_args!("two writes took {} ms", began.elapsed().as_millis()));
     }

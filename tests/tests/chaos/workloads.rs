@@ -20,7 +20,8 @@ const PARTS: usize = 4;
 
 /// The manifest of a workload. Its pods have the labels `app: NAME` and `round`.
 fn workload(kind: &str, pod: &Template, fields: &str, round: u32) -> String {
-    let (name, manifest) = (&pod.name, pod.manifest());
+    let name = &pod.name;
+    let manifest = pod.manifest();
     let (group, selector) = if kind == "Job" {
         ("batch", String::new())
     } else {
@@ -111,7 +112,8 @@ fn mix_with_workloads() {
     case::passes("mix_with_workloads", &Setup::USUAL, async |run: &mut Run| {
         // This gives the test other strikes than the mix has with the same seed.
         run.rng = run.rng.fork();
-        let (mut rounds, file) = (Rounds::of(run), run.slot().data().join("workloads.yaml"));
+        let mut rounds = Rounds::of(run);
+        let file = run.slot().data().join("workloads.yaml");
         while let Some(round) = rounds.next(run) {
             std::fs::write(&file, manifests(run, round)).expect("written");
             run.minictl(&["apply", "-f", &file.to_string_lossy()]).await;

@@ -201,7 +201,8 @@ fn relayed_clients_wake_apps(world: &mut World) {
 }
 
 fn a_volume_moves_between_homes(world: &mut World) {
-    let (cluster, admin) = (&world.cluster, User::admin(&world.cluster));
+    let cluster = &world.cluster;
+    let admin = User::admin(&world.cluster);
     world.block_on(async {
         let keeper = Keeper::deployment(cluster, &admin, "notes").await;
         keeper.write(cluster, "on the move").await;

@@ -67,7 +67,8 @@ impl Talkers {
             dir.display()
         ));
         let running = Arc::new(());
-        let (is_wanted, router) = (Arc::downgrade(&running), world.internet().router(Site::Home));
+        let is_wanted = Arc::downgrade(&running);
+        let router = world.internet().router(Site::Home);
         let mut heard = File::options().append(true).create(true).open(dir.join("heard")).expect("the file");
         std::thread::spawn(move || {
             router.enter();

@@ -34,7 +34,8 @@ const PATIENCE: Duration = Duration::from_secs(30);
 #[tokio::test(flavor = "multi_thread")]
 async fn encryption_goes_on_and_off_under_requests() {
     let cluster = Cluster::start(&[("node-a", "1Gi"), ("node-b", "1Gi")]).await;
-    let (admin, names) = (User::admin(&cluster), cluster.local.names());
+    let admin = User::admin(&cluster);
+    let names = cluster.local.names();
     let node_b = Netns::named(&names.netns(1));
     let ways = start_servers(&cluster, &node_b).await;
     let load = Load::start(&ways);
@@ -168,7 +169,8 @@ struct Load {
 impl Load {
     fn start(ways: &[Way]) -> Load {
         let rounds = Arc::new(AtomicUsize::new(0));
-        let (ways, counter) = (ways.to_vec(), Arc::clone(&rounds));
+        let ways = ways.to_vec();
+        let counter = Arc::clone(&rounds);
         let client = std::thread::spawn(move || {
             while Arc::strong_count(&counter) > 1 {
                 for way in &ways {

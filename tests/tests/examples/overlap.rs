@@ -46,7 +46,8 @@ type Outcomes = Mutex<BTreeMap<String, usize>>;
 
 /// Sends one request on a new connection, and returns the body of the answer.
 fn request(proxy: SocketAddr) -> io::Result<String> {
-    let (mut stream, mut answer) = (TcpStream::connect(proxy)?, String::with_capacity(512));
+    let mut stream = TcpStream::connect(proxy)?;
+    let mut answer = String::with_capacity(512);
     stream.set_read_timeout(Some(wait::PATIENCE))?;
     stream.write_all(b"GET / HTTP/1.0\r\n\r\n")?;
     stream.read_to_string(&mut answer)?;
@@ -85,7 +86,8 @@ async fn overlap_loses_none_of_100_000_requests() {
     let agent = cluster.local.daemon("node").expect("the agent").pid();
     let before = apps(&cluster).await;
 
-    let (outcomes, running) = (Arc::<Outcomes>::default(), Arc::new(()));
+    let outcomes = Arc::<Outcomes>::default();
+    let running = Arc::new(());
     let clients = [(); CLIENTS].map(|()| start_client(agent, proxy, Arc::clone(&outcomes), Arc::downgrade(&running)));
     let so_far = || outcomes.lock().expect("no client panics").clone();
     // Each version answers the clients, and its predecessor ends while they go on.

@@ -173,7 +173,8 @@ async fn three_api_servers_make_one_order_although_all_are_killed() {
     let mut cluster = Cluster::start_with(Options { apiservers: 3, ..Options::new(bin_dir(), nodes) }).await;
     let shell = Shell::new(&cluster);
     let pebble = Pebble::start(&cluster, &shell, Duration::from_secs(86_400));
-    let (node, directory) = (node_ip(&cluster, 0), &pebble.directory);
+    let node = node_ip(&cluster, 0);
+    let directory = &pebble.directory;
     cluster.create_all(&ingress("a", HOSTS[0])).await;
     wait::blocking("the self-signed certificate", || serial(&shell, node, HOSTS[0], ""));
 
@@ -211,7 +212,8 @@ async fn the_commands_for_a_home_bring_one_wildcard_for_two_namespaces() {
         });
         shell.output_of(&words.collect::<Vec<_>>().join(" "));
     }
-    let (node, hosts) = (node_ip(&cluster, 0), ["photos.home.example.org", "notes.home.example.org"]);
+    let node = node_ip(&cluster, 0);
+    let hosts = ["photos.home.example.org", "notes.home.example.org"];
     let [first, second] = hosts.map(|host| until_signed(&shell, node, host, "root.crt", ""));
     assert_eq!((&first, pebble.log().matches("Added order").count()), (&second, 1));
     for host in hosts {

@@ -99,12 +99,15 @@ async fn addresses_outlast_their_machines() {
 
 /// Makes the API server answer on a node, as long as the result lives. A local cluster has its API servers elsewhere.
 fn relay_api(cluster: &Cluster, index: usize, server: &str, port: u16) -> Arc<()> {
-    let (listener, server, running) = (listen_on_node(cluster, index, port), server.to_owned(), Arc::new(()));
+    let listener = listen_on_node(cluster, index, port);
+    let server = server.to_owned();
+    let running = Arc::new(());
     let is_running: Weak<()> = Arc::downgrade(&running);
     std::thread::spawn(move || {
         for client in listener.incoming().flatten().take_while(|_| is_running.strong_count() > 0) {
             let Ok(upstream) = TcpStream::connect(&server) else { continue };
-            let (client, upstream) = (Arc::new(client), Arc::new(upstream));
+            let client = Arc::new(client);
+            let upstream = Arc::new(upstream);
             for (from, to) in [(Arc::clone(&client), Arc::clone(&upstream)), (upstream, client)] {
                 std::thread::spawn(move || {
                     // The other side learns of each end in the same way.

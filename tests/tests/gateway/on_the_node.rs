@@ -41,7 +41,8 @@ async fn the_gateway_runs_without_root_and_only_while_there_are_routes() {
     let cluster = Cluster::start(&[("node-a", "1Gi"), ("node-b", "1Gi")]).await;
     let shell = Shell::new(&cluster);
     let names = cluster.local.names();
-    let (node, dir) = (node_ip(&cluster, 0), names.node_run_dir(0).join("gateway"));
+    let node = node_ip(&cluster, 0);
+    let dir = names.node_run_dir(0).join("gateway");
     let is_absent = || gateway_pids(&cluster, 0).is_empty() && !dir.exists() && TcpStream::connect((node, 80)).is_err();
     start_web(&shell);
     assert!(is_absent());

@@ -8,7 +8,8 @@ use crate::switch_off;
 use crate::unpacked::AGENT_OPTIONS;
 
 pub fn run(page: &Page, network: &Network) {
-    let (mut one, mut two) = (Machine::new(network, "one", 1), Machine::new(network, "two", 2));
+    let mut one = Machine::new(network, "one", 1);
+    let mut two = Machine::new(network, "two", 2);
     install(page, &one, &two);
     run_the_first_pod(page, &one, &two);
     look_around(page, &one);
@@ -89,7 +90,8 @@ fn look_around(page: &Page, one: &Machine) {
     assert!(page.run(one, "journalctl -u minipod-apiserver").contains("session"));
     one.run(&page.take("describe node").replace("NAME", "two"));
     one.run(&page.take("minictl why POD").replace("POD", "web"));
-    let (rotate, check) = ("minictl secrets rotate-key", "minictl gateway check");
+    let rotate = "minictl secrets rotate-key";
+    let check = "minictl gateway check";
     assert!(page::UPGRADE.contains(rotate) && page::UPGRADE.contains(check));
     one.run(rotate);
     let said = one.try_run(check).expect_err("the cluster has no sites");

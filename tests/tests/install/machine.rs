@@ -47,7 +47,8 @@ pub struct Network {
 
 impl Network {
     pub fn new(downloads: &Path) -> Network {
-        let (dir, mut outside) = (temporary(), bound_to_thread("unshare"));
+        let dir = temporary();
+        let mut outside = bound_to_thread("unshare");
         outside.args(["--net", "--pid", "--fork", "--kill-child", "bash"]).arg(format!("{HERE}/outside.sh"));
         outside.env("RELEASE", downloads.join("release")).env("MINIPOD", bin_dir().join("minipod"));
         let mut process = outside.current_dir(dir.path()).spawn().expect("unshare");
@@ -168,7 +169,8 @@ impl<'a> Machine<'a> {
         enter.args(["timeout", "170", "bash", "-c", &guarded]).stdin(Stdio::null()).env_clear();
         enter.env("PATH", "/root/cargo/bin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin").env("HOME", "/root");
         let output = enter.output().expect("nsenter");
-        let (out, errors) = (text(&output.stdout), text(&output.stderr));
+        let out = text(&output.stdout);
+        let errors = text(&output.stderr);
         if output.status.success() { Ok(out) } else { Err(format!("$ {script}\n{out}{errors}{}", output.status)) }
     }
 

@@ -27,17 +27,20 @@ const NEXT_VERSION: &str = "0.2.0";
 
 #[test]
 fn the_commands_of_the_installation_work() {
-    let (page, downloads) = (Page::default(), machine::temporary());
+    let page = Page::default();
+    let downloads = machine::temporary();
     std::thread::scope(|scope| {
         for (dir, version) in [("release", VERSION), ("new-release", NEXT_VERSION)] {
-            let (page, dir) = (&page, downloads.path().join(dir));
+            let page = &page;
+            let dir = downloads.path().join(dir);
             scope.spawn(move || pack(page, &dir, version));
         }
     });
     let network = Network::new(downloads.path());
     std::thread::scope(|scope| {
         for story in [cluster::run, servers::run, alone::with_the_package] {
-            let (page, network) = (&page, &network);
+            let page = &page;
+            let network = &network;
             scope.spawn(move || story(page, network));
         }
     });

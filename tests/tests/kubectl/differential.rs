@@ -144,7 +144,9 @@ async fn minipod_answers_as_kubernetes_does() {
             .filter_map(|line| Some(line.strip_prefix(sign)?.split_once(": ").expect("a reason").0.to_owned()))
             .collect()
     };
-    let (everywhere, mut occurred, mut wrong) = (listed(&lines, "* "), BTreeSet::new(), Vec::new());
+    let everywhere = listed(&lines, "* ");
+    let mut occurred = BTreeSet::new();
+    let mut wrong = Vec::new();
     for step in lines.chunk_by(|_, next| next.starts_with([' ', '='])).filter(|step| !step[0].starts_with('*')) {
         if step[0] == "MARK" {
             servers
@@ -179,17 +181,16 @@ async fn minipod_answers_as_kubernetes_does() {
 async fn the_facts_of_the_schema_are_those_of_kubernetes() {
     let dir = tempfile::tempdir().expect("a directory");
     let (kubernetes, etcd) = Plane::start_kubernetes(dir.path(), &["--watch-cache=false"]).await.expect("Kubernetes");
-    let (folder, etcd) = (repository().join("libs/kube-schema"), format!("http://{etcd}"));
+    let folder = repository().join("libs/kube-schema");
+    let etcd = format!("http://{etcd}");
     let mut script = Command::new("/usr/bin/python3");
     let output = script
         .arg(folder.join("facts.py"))
         .args([kubernetes.admin().url(), Plane::TOKEN, &etcd])
         .output()
         .expect("run Python");
-    let (real, ours) = (
-        String::from_utf8_lossy(&output.stdout),
-        std::fs::read_to_string(folder.join("facts.txt")).expect("the facts"),
-    );
+    let real = String::from_utf8_lossy(&output.stdout);
+    let ours = std::fs::read_to_string(folder.join("facts.txt")).expect("the facts");
     let [real, ours] = [&*real, &ours].map(|text| text.lines().collect::<BTreeSet<_>>());
     let server = Rest::to(kubernetes.admin()).expect("a login");
     let (_, version) = server.send("GET", "/version", JSON, String::new()).await.expect("its version");

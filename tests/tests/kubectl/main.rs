@@ -58,7 +58,8 @@ impl Shell {
     async fn start_changed(change: impl FnOnce(&mut Options)) -> Shell {
         let mut options = Options::new(bin_dir(), ["a", "b"].map(|name| NodeOptions::with_memory(name, "1Gi")).into());
         change(&mut options);
-        let (cluster, home) = (Cluster::start_with(options).await, tempfile::tempdir().expect("a directory"));
+        let cluster = Cluster::start_with(options).await;
+        let home = tempfile::tempdir().expect("a directory");
         for (name, target) in [("deploy", "deploy"), ("files", "tests/tests/kubectl")] {
             std::os::unix::fs::symlink(repository().join(target), home.path().join(name)).expect("a link");
         }

@@ -58,7 +58,8 @@ fn merge(into: &mut Json, patch: Json) {
 
 /// A new object before the fields of its step.
 fn base(kind: Kind, name: &str) -> Json {
-    let (labels, policy) = (json!({"app": name}), if kind == Kind::Job { "Never" } else { "Always" });
+    let labels = json!({"app": name});
+    let policy = if kind == Kind::Job { "Never" } else { "Always" };
     let container = json!({"name": "c", "image": "good", "ports": [{"name": "http", "containerPort": 8080}]});
     let pod = json!({"containers": [container], "restartPolicy": policy, "terminationGracePeriodSeconds": 0});
     let template = json!({"metadata": {"labels": labels}, "spec": pod});
@@ -94,7 +95,8 @@ impl Scene<'_> {
     /// Performs a step. Returns whether the server has accepted it.
     async fn perform(&self, step: &str) -> bool {
         let words: Vec<&str> = step.splitn(4, ' ').chain([""]).collect();
-        let (kind, mut name) = (Kind::parse(words[1]).expect(step), words[2].to_owned());
+        let kind = Kind::parse(words[1]).expect(step);
+        let mut name = words[2].to_owned();
         if name == "*" {
             name = plain(&self.all(kind).await[0]["metadata"]["name"]);
         }
@@ -115,8 +117,8 @@ impl Scene<'_> {
                 format!("{}{owner}{after}", before.strip_suffix("OWNER").expect(step))
             };
         }
-        let (fields, path) =
-            (parse_value(&format!("{{{fields}}}")).expect(step), format!("{}/{name}", self.path(kind)));
+        let fields = parse_value(&format!("{{{fields}}}")).expect(step);
+        let path = format!("{}/{name}", self.path(kind));
         let (code, _) = match words[0] {
             "create" => {
                 let mut object = base(kind, &name);
@@ -132,12 +134,14 @@ impl Scene<'_> {
 
     /// Gives a new pod the status that its image stands for.
     async fn play_node(&self, pod: &Json) {
-        let (image, meta) = (plain(&pod["spec"]["containers"][0]["image"]), &pod["metadata"]);
+        let image = plain(&pod["spec"]["containers"][0]["image"]);
+        let meta = &pod["metadata"];
         let is_odd = plain(&meta["labels"]["batch.kubernetes.io/job-completion-index"]).ends_with(['1', '3', '5']);
         // An image such as `good_exit0` has one meaning for even indexes, and one for odd ones.
         let image = image.split_once('_').map_or(image.as_str(), |(even, odd)| if is_odd { odd } else { even });
         let code = image.strip_prefix("exit").map(|code| code.parse::<i32>().expect("an exit code"));
-        let (now, is_ready) = (Time::from(SystemTime::now()), image.starts_with("good"));
+        let now = Time::from(SystemTime::now());
+        let is_ready = image.starts_with("good");
         let state =
             code.map_or(json!({"running": {}}), |code| json!({"terminated": {"exitCode": code, "finishedAt": now}}));
         let number =
@@ -169,7 +173,8 @@ impl Scene<'_> {
 
     /// Waits until the state is the `expected` one, or else until it has not changed for the time `rest`.
     async fn settle(&self, expected: Option<&str>, rest: Duration) -> String {
-        let (mut state, mut since) = (String::new(), Instant::now());
+        let mut state = String::new();
+        let mut since = Instant::now();
         loop {
             let now = self.state().await;
             if now != state {
@@ -183,7 +188,8 @@ impl Scene<'_> {
 }
 
 fn describe(kind: Kind, object: &Json) -> String {
-    let (meta, status) = (&object["metadata"], &object["status"]);
+    let meta = &object["metadata"];
+    let status = &object["status"];
     let name = plain(&meta["name"]);
     let is_generated = name.rsplit_once('-').is_some_and(|(_, end)| end.len() >= 5);
     let mut words = vec![format!("{kind} {}", if is_generated { "*" } else { &name })];

@@ -37,7 +37,8 @@ impl Shell {
         shell.env("PATH", format!("{}:/usr/bin:/bin", bin_dir().display())).env("HOME", self.home.path());
         shell.env("MINIPOD_SERVER", &self.server).env("EDITOR", "sed -i s/blue/green/");
         let output = shell.output().expect("a shell");
-        let (printed, errors) = (text(&output.stdout), text(&output.stderr));
+        let printed = text(&output.stdout);
+        let errors = text(&output.stderr);
         if output.status.success() {
             Ok(printed)
         } else {

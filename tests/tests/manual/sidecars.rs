@@ -20,7 +20,8 @@ async fn the_commands_of_the_page_on_sidecars_work() {
     let cluster = Cluster::start(&[("node", "2Gi")]).await;
     let shell = Shell::new(&cluster);
     shell.save("logs.yaml", block("yaml"));
-    let (mut first_app, mut promises) = (None, 0);
+    let mut first_app = None;
+    let mut promises = 0;
     for line in block("sh").lines() {
         let printed = shell.output_of(line);
         let pod = cluster.pod("shop").await.expect("the pod");

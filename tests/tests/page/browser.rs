@@ -47,7 +47,8 @@ impl Browser {
         command.args(["--net", "--pid", "--mount-proc", "--kill-child", "sh", "-ec", START]).current_dir(&profile);
         let mut process =
             command.stdin(Stdio::piped()).stdout(Stdio::piped()).kill_on_drop(true).spawn().expect("unshare");
-        let (calls, messages) = (process.stdin.take().expect("piped"), process.stdout.take().expect("piped"));
+        let calls = process.stdin.take().expect("piped");
+        let messages = process.stdout.take().expect("piped");
         let pipe = DevToolsPipe { calls, messages: BufReader::new(messages), last_id: 0, complaints: Vec::new() };
         let browser = Browser { process, pipe: Mutex::new(pipe), _profile: profile };
         // After the first answer, the browser's network exists.

@@ -40,7 +40,8 @@ volumes: [{{name: secret, secret: {{secretName: {name}}}}}]"
         );
         let pod_spec = manifest::parse_value(&pod_spec).expect("YAML");
         let client = cluster.client().clone();
-        let (labels, guard) = (json!({"app": name}), json!({"minipod.dev/release": "Guarded"}));
+        let labels = json!({"app": name});
+        let guard = json!({"minipod.dev/release": "Guarded"});
         let template = json!({"metadata": {"labels": labels}, "spec": pod_spec});
         let mut stored = Json::Null;
         for (kind, field, content) in [

@@ -90,7 +90,8 @@ async fn a_release_changes_every_helper_and_no_app() {
     let sidecar = team.add_sidecar(STEPS).await;
     add_workloads(&team).await;
     sidecar.until("all helpers", |status| status.ready_pods == PODS).await;
-    let (before, workloads_before) = (team.until_ready().await, workloads(&team).await);
+    let before = team.until_ready().await;
+    let workloads_before = workloads(&team).await;
     assert_eq!(before.count("v1"), PODS);
 
     let status = sidecar.release("container: {args: [v2]}").await;

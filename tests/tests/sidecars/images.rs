@@ -21,7 +21,8 @@ async fn all_pods_get_one_image_with_the_login_of_another_namespace() {
     let (cluster, registry) = super::start_with_registry(Registry::closed_at).await;
     let push = |archive: &str| registry.push_as(&image(archive), "tool:stable", &["--dest-creds=user:word"]);
     let pulled = format!("image: '{}/tool:stable', imagePullPolicy: Always", registry.host);
-    let (platform, shop) = (Team::new(&cluster, "platform").await, Team::new(&cluster, "shop").await);
+    let platform = Team::new(&cluster, "platform").await;
+    let shop = Team::new(&cluster, "shop").await;
     let login = format!(r#"{{"auths": {{"{}": {{"username": "user", "password": "word"}}}}}}"#, registry.host);
     let secret = format!("type: kubernetes.io/dockerconfigjson, stringData: {{.dockerconfigjson: '{login}'}}");
     platform.add(Kind::Secret, "login", &secret).await;

@@ -30,7 +30,8 @@ async fn logs_go_on(cluster: &Cluster, handover: &str) {
     team.until_ready().await;
     let [namespace, pod, container] = [team.namespace.as_str(), "a", "helper"].map(str::to_owned);
     let request = LogsRequest { namespace, pod, container, follow: true, ..LogsRequest::default() };
-    let (mut followed, mut seen) = (team.client.logs(request).await.expect("a log"), String::new());
+    let mut followed = team.client.logs(request).await.expect("a log");
+    let mut seen = String::new();
     read_until(&mut followed, &mut seen, "start v1\n").await;
     let logs = |flags: &[&str]| {
         let output = cluster.minictl(&[&["logs", "-n", &team.namespace, "a", "-c", "helper"], flags].concat());

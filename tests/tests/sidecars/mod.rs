@@ -21,7 +21,8 @@ use minipod_tests::registry::Registry;
 
 /// Starts a cluster of the nodes `a` and `b`, and a registry that they reach.
 async fn start_with_registry(start_registry: fn(SocketAddr) -> Registry) -> (Cluster, Registry) {
-    let (port, nodes) = (free_port(), ["a", "b"].map(|name| NodeOptions::with_memory(name, "1Gi")).into());
+    let port = free_port();
+    let nodes = ["a", "b"].map(|name| NodeOptions::with_memory(name, "1Gi")).into();
     let cluster = Cluster::start_with(Options { registry_port: Some(port), ..Options::new(bin_dir(), nodes) }).await;
     let registry = start_registry((cluster.local.names().gateway(), port).into());
     (cluster, registry)

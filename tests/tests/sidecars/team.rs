@@ -184,7 +184,8 @@ impl Team {
             command: ["sh", "-c", script].map(str::to_owned).into(),
             ..ExecStart::default()
         };
-        let (mut exec, mut output) = (self.client.exec(start).await.expect(script), Vec::new());
+        let mut exec = self.client.exec(start).await.expect(script);
+        let mut output = Vec::new();
         loop {
             match exec.next().await.expect(script) {
                 ExecOutput::Stdout(data) => output.extend_from_slice(&data),

@@ -11,7 +11,8 @@ async fn the_commands_of_the_page_on_sleep_work() {
     let cluster = Cluster::start(&[("node", "1Gi")]).await;
     let shell = Shell::new(&cluster);
     let block = PAGE.split("```").nth(1).expect("a block").trim_start_matches("sh\n");
-    let (mut promises, mut previous) = (0, "");
+    let mut promises = 0;
+    let mut previous = "";
     for line in block.lines() {
         let mut printed = shell.output_of(line);
         // A busy machine may take so long between the request and `why` that the app sleeps again.

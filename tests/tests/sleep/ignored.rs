@@ -25,9 +25,12 @@ pub(super) fn checks_and_scrapes_let_apps_sleep(cluster: &Cluster, shell: &Shell
 
 async fn watched(cluster: &Cluster, shell: &Shell, app: Sleeper) {
     let app = Sleeper { after: "1h", of_pod: "nodeName: a,".to_owned(), ..app };
-    let (name, gateway, node_port) = (&app.name, node_ip(cluster, 1), app.address(cluster, 0));
+    let name = &app.name;
+    let gateway = node_ip(cluster, 1);
+    let node_port = app.address(cluster, 0);
     let asleep = if app.depth == Depth::Freeze { State::Frozen } else { State::Stopped };
-    let (host, from_app) = (format!("{name}.localhost"), format!("200 {name}-"));
+    let host = format!("{name}.localhost");
+    let from_app = format!("200 {name}-");
     let annotate = |words: &str| shell.output_of(&format!("minictl annotate --overwrite deployment {name} {words}"));
     let visit = |path: &str| Client::new(gateway).get(&host, path).expect("an answer");
     let scrape = || shell.run(&format!("minictl exec stranger -- wget -qO- {name}"));

@@ -146,7 +146,8 @@ async fn a_workload_whose_pod_is_refused(cluster: &Cluster, shell: &Shell) {
 /// The node has room for only one such pod, so the workload stops only if its own pod's room counts as free.
 async fn a_workload_whose_room_is_taken(cluster: &Cluster, shell: &Shell) {
     let requests = "resources: {requests: {memory: 600Mi}},";
-    let (of_pod, of_container) = ("nodeName: a,".to_owned(), requests.to_owned());
+    let of_pod = "nodeName: a,".to_owned();
+    let of_container = requests.to_owned();
     let large = Sleeper { of_pod, of_container, ..Sleeper::new("large", Depth::Stop, 30_086) };
     cluster.create_all(&large.manifest()).await;
     large.until_asleep(cluster).await;

@@ -108,8 +108,8 @@ impl Server {
 
     /// Starts the server with the embedded store, which listens on loopback.
     pub fn start_embedded(&mut self, more: &[&str]) {
-        let (dir, store) =
-            (format!("--data-dir={}", self.dir.display()), format!("--store-listen={}", self.endpoint()));
+        let dir = format!("--data-dir={}", self.dir.display());
+        let store = format!("--store-listen={}", self.endpoint());
         self.start(&[&["--store=embedded", &dir, &store], more].concat());
     }
 
@@ -138,7 +138,8 @@ impl Server {
     /// Runs minictl and returns its standard output. minictl must succeed.
     pub fn stdout_of(&self, arguments: &[&str]) -> String {
         let output = self.minictl(arguments);
-        let (out, errors) = (text(&output.stdout), text(&output.stderr));
+        let out = text(&output.stdout);
+        let errors = text(&output.stderr);
         assert!(output.status.success(), "minictl {arguments:?}: {out}{errors}; the server: {}", self.log());
         out
     }
@@ -153,7 +154,8 @@ impl Server {
 
 /// Starts an etcd with its data in the directory `etcd`. Returns its address too.
 pub fn start_etcd(root: &TempDir) -> (Process, String) {
-    let (client, peer) = (format!("127.0.0.1:{}", free_port()), format!("http://127.0.0.1:{}", free_port()));
+    let client = format!("127.0.0.1:{}", free_port());
+    let peer = format!("http://127.0.0.1:{}", free_port());
     let arguments = [
         format!("--data-dir={}", root.path().join("etcd").display()),
         format!("--listen-client-urls=http://{client}"),

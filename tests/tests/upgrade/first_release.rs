@@ -38,7 +38,8 @@ fn remove_switch_of_service_links(new: &mut Value, old: &Value) {
 
 #[test]
 fn old_data_shows_the_same_objects_and_is_encrypted_by_a_rotation() {
-    let (root, data) = (temporary(), Path::new(env!("CARGO_MANIFEST_DIR")).join("testdata/0.1.0"));
+    let root = temporary();
+    let data = Path::new(env!("CARGO_MANIFEST_DIR")).join("testdata/0.1.0");
     let read = |name| fs::read_to_string(data.join(name)).expect(name);
     run(Command::new("tar").arg("xzf").arg(data.join("store.tar.gz")).current_dir(&root)).expect("unpacked");
     let mut server = Server::new(&root, "store");
@@ -85,7 +86,8 @@ fn old_data_shows_the_same_objects_and_is_encrypted_by_a_rotation() {
     assert_eq!(search(), NOWHERE);
     drop(server.process.take());
     server.start_embedded(&flags);
-    let (mut secret, old) = (json(&stdout_of(&["get", "secret", "old", "-o", "json"])), &objects["secrets"][0]);
+    let mut secret = json(&stdout_of(&["get", "secret", "old", "-o", "json"]));
+    let old = &objects["secrets"][0];
     secret["metadata"]["resourceVersion"] = old["metadata"]["resourceVersion"].clone();
     assert_eq!(secret, *old);
 }

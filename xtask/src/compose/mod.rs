@@ -238,7 +238,8 @@ impl Cluster {
             if again { Ok(now) } else { Err("main is still the one that was killed".to_owned()) }
         })?;
         for pattern in ["httpd -f", SUPERVISOR] {
-            let (old, new) = (find(&before, pattern)?, find(&after, pattern)?);
+            let old = find(&before, pattern)?;
+            let new = find(&after, pattern)?;
             if old.pid != new.pid {
                 return Err(format!("{pattern:?} was {} and is {}: it was restarted too", old.pid, new.pid));
             }
@@ -267,7 +268,8 @@ impl Cluster {
         }
         let now = processes(node)?;
         for pattern in ["httpd -f", "main: started", SUPERVISOR] {
-            let (old, new) = (find(before, pattern)?, find(&now, pattern)?);
+            let old = find(before, pattern)?;
+            let new = find(&now, pattern)?;
             if old.pid != new.pid {
                 return Err(format!("{pattern:?} was {} and is {}: it was restarted", old.pid, new.pid));
             }

@@ -19,7 +19,9 @@ http: {addr: ':443', tls: {certificate: /data/registry.pem, key: /data/registry-
 /// authority, because the store would accept anybody with a certificate of that authority as a member.
 pub fn fill_volumes() -> Result<(), String> {
     let dir = run::target().join("compose/registry");
-    let (made, own, trusted) = (dir.join("made"), dir.join("own"), dir.join("trusted"));
+    let made = dir.join("made");
+    let own = dir.join("own");
+    let trusted = dir.join("trusted");
     // Keeps the certificate of an earlier run, because a running registry does not read a new one.
     if !trusted.join("minipod.local/ca.crt").is_file() {
         if dir.exists() {

@@ -31,7 +31,8 @@ pub fn prepare(needed: &[&Path]) -> Result<(), String> {
     let kept = entries_of_tmp(with_targets)?;
     run::output(mount().args(["-t", "tmpfs", "tmpfs", STAGE]))?;
     for name in kept {
-        let (old, new) = (Path::new("/tmp").join(&name), Path::new(STAGE).join(&name));
+        let old = Path::new("/tmp").join(&name);
+        let new = Path::new(STAGE).join(&name);
         images::make_dir(&new)?;
         run::output(mount().arg("--rbind").arg(old).arg(new))?;
     }

@@ -62,7 +62,8 @@ fn run_inside(options: &Options) -> Result<(), String> {
     let mut agent_options = registry.agent_options();
     agent_options.extend(options.agent_options.iter().cloned());
     let start = |part: Part| Cluster::start(part.name(), &bin_dir, &agent_options, &reports);
-    let (first, second) = (start(Part::Parallel)?, start(Part::Serial)?);
+    let first = start(Part::Parallel)?;
+    let second = start(Part::Serial)?;
     run::step(&format!("run the specs; their output is in {}/*.log", reports.display()));
     let (parallel, serial) = std::thread::scope(|scope| {
         let serial = scope.spawn(|| suite::run(Part::Serial, options, second.kubeconfig(), &reports));

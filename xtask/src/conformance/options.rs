@@ -27,7 +27,8 @@ pub struct Options {
 
 impl Options {
     pub fn parse(arguments: &[&str]) -> Result<Options, String> {
-        let (mut programs, mut options) = (None, Options { procs: PROCS, ..Options::default() });
+        let mut programs = None;
+        let mut options = Options { procs: PROCS, ..Options::default() };
         let mut arguments = arguments.iter().copied();
         while let Some(argument) = arguments.next() {
             let (name, value) = match argument.split_once('=') {

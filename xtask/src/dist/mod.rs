@@ -159,7 +159,8 @@ impl Release {
     fn pack(&self) -> Result<(), String> {
         let name = format!("minipod_{}_{}", self.version, self.platform.arch());
         run::step(&format!("pack {name}"));
-        let (prefix, symbols) = (self.work.join(&name), self.work.join(format!("{name}_debug")));
+        let prefix = self.work.join(&name);
+        let symbols = self.work.join(format!("{name}_debug"));
         tree::programs(self.platform, &self.programs, &prefix, (!self.is_quick).then_some(&symbols))?;
         tree::examples(self.platform, &prefix)?;
         tree::manuals(self.platform, &prefix)?;
@@ -199,7 +200,8 @@ impl Release {
     /// Packs `dir` into a `.tar.gz` whose top-level directory has the name of `dir`.
     fn archive(&self, dir: &Path) -> Result<(), String> {
         let top = dir.file_name().unwrap_or_default().to_string_lossy();
-        let (file, level) = (format!("{top}.tar.gz"), if self.is_quick { 1 } else { 6 });
+        let file = format!("{top}.tar.gz");
+        let level = if self.is_quick { 1 } else { 6 };
         let mut tar = Command::new("tar");
         tar.args(["--create", "--sort=name", "--owner=0", "--group=0", "--numeric-owner", "--mode=u+w,go-w,a+rX"]);
         tar.arg(format!("--use-compress-program=gzip -n -{level}")).arg("--file").arg(self.to.join(&file));
@@ -208,7 +210,8 @@ impl Release {
 
     /// Builds the Debian package from the files below `prefix`, whose size is `bytes`.
     fn debian_package(&self, prefix: &Path, name: &str, bytes: u64) -> Result<(), String> {
-        let (root, scripts) = (self.work.join("package"), run::root().join("deploy/package"));
+        let root = self.work.join("package");
+        let scripts = run::root().join("deploy/package");
         for script in ["postinst", "prerm", "postrm"] {
             images::copy(&scripts.join(script), &root.join("DEBIAN").join(script))?;
         }
@@ -220,7 +223,8 @@ impl Release {
         images::write(&root.join("DEBIAN/control"), &control)?;
         // The modes must not depend on the umask of this process.
         run::output(Command::new("chmod").args(["-R", "u+w,go-w,a+rX"]).arg(&root))?;
-        let (file, compression) = (format!("{name}.deb"), if self.is_quick { "-Znone" } else { "-Zxz" });
+        let file = format!("{name}.deb");
+        let compression = if self.is_quick { "-Znone" } else { "-Zxz" };
         let mut build = Command::new("dpkg-deb");
         run::output(build.args(["--root-owner-group", compression, "--build"]).arg(&root).arg(self.to.join(&file)))?;
         Ok(())

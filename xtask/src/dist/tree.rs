@@ -51,7 +51,8 @@ pub fn examples(platform: Platform, prefix: &Path) -> Result<(), String> {
 
 /// Lets the programs write their manual pages and completion scripts.
 pub fn manuals(platform: Platform, prefix: &Path) -> Result<(), String> {
-    let (program, pages) = (prefix.join("bin/minipod"), prefix.join("share/man/man1"));
+    let program = prefix.join("bin/minipod");
+    let pages = prefix.join("share/man/man1");
     images::make_dir(&pages)?;
     run::output(platform.command(&program).arg("manual-pages").arg(&pages))?;
     run::output(Command::new("gzip").args(["-9", "--no-name"]).args(run::entries(&pages)?))?;

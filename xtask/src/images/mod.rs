@@ -99,7 +99,8 @@ pub fn build_pause() -> Result<(), String> {
 fn build_pause_in(work: &Path) -> Result<(), String> {
     busybox_rootfs(Platform::Native, &work.join("root"))?;
     let layer = Layer::pack(&work.join("root"), &work.join("root.tar"))?;
-    let (name, process) = ("minipod.local/pause:latest", r#""Cmd":["sleep","infinity"]"#);
+    let name = "minipod.local/pause:latest";
+    let process = r#""Cmd":["sleep","infinity"]"#;
     archive(Platform::Native, name, &[&layer], process, &work.join("layout"), &dir().join("pause.oci.tar"))
 }
 

@@ -19,7 +19,8 @@ const RECIPE: &str = include_str!("nginx.rs");
 /// # Errors
 /// When the package cannot be fetched, or a file cannot be written.
 pub fn build() -> Result<(), String> {
-    let (to, stamp) = (dir().join("nginx.oci.tar"), dir().join("nginx.recipe"));
+    let to = dir().join("nginx.oci.tar");
+    let stamp = dir().join("nginx.recipe");
     if to.is_file() && fs::read_to_string(&stamp).is_ok_and(|made_by| made_by == RECIPE) {
         return Ok(());
     }
@@ -31,7 +32,9 @@ pub fn build() -> Result<(), String> {
 }
 
 fn build_in(work: &Path, to: &Path) -> Result<(), String> {
-    let (unpacked, base, root) = (work.join("unpacked"), work.join("busybox"), work.join("nginx"));
+    let unpacked = work.join("unpacked");
+    let base = work.join("busybox");
+    let root = work.join("nginx");
     // An installation of the package would start a web server on this machine.
     setup::unpack(&["nginx"], &work.join("packages"), &unpacked)?;
     let nginx = unpacked.join("usr/sbin/nginx");

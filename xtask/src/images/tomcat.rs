@@ -75,7 +75,8 @@ pub fn build() -> Result<(), String> {
 }
 
 fn tomcat(work: &Path, to: &Path) -> Result<(), String> {
-    let (packages, root) = (work.join("packages"), work.join("tomcat"));
+    let packages = work.join("packages");
+    let root = work.join("tomcat");
     let java = setup::java_package()?;
     let mut names = setup::TOMCAT_CONTENT.to_vec();
     names.push(&java);
@@ -125,7 +126,8 @@ fn java_rootfs(root: &Path) -> Result<(), String> {
 fn sample(work: &Path, to: &Path) -> Result<(), String> {
     let base = work.join("busybox");
     busybox_rootfs(Native, &base)?;
-    let (content, root) = (work.join("war"), work.join("sample"));
+    let content = work.join("war");
+    let root = work.join("sample");
     make_dir(&content.join("WEB-INF"))?;
     make_dir(&root)?;
     let files = [("WEB-INF/web.xml", WEB_XML), ("hello.txt", PAGE)];

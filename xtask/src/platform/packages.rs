@@ -26,7 +26,8 @@ impl Foreign {
 
     /// `apt-get` or `apt-cache`, for this architecture.
     pub fn apt(&self, program: &str) -> Command {
-        let (arch, dir) = (self.arch, self.dir.display());
+        let arch = self.arch;
+        let dir = self.dir.display();
         let mut apt = Command::new(program);
         for option in [
             format!("APT::Architecture={arch}"),

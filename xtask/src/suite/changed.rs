@@ -174,7 +174,8 @@ mod tests {
         let chosen = |file: &str| {
             let concerns = Concerns::of(&with_readers(vec![file.to_owned()]), &crates);
             let linted: Vec<&str> = concerns.crates.iter().map(|member| member.dir.as_str()).collect();
-            let (tested, clusters) = (Vec::from_iter(concerns.tested), Vec::from_iter(concerns.cluster_tests));
+            let tested = Vec::from_iter(concerns.tested);
+            let clusters = Vec::from_iter(concerns.cluster_tests);
             format!("{}; {}; {}", linted.join(" "), tested.join(" "), clusters.join(" "))
         };
         assert_eq!(

@@ -108,7 +108,8 @@ mod tests {
 
     #[test]
     fn saved_costs_are_read_again_and_short_jobs_are_left_out() {
-        let (slow, quick) = (Cost { wall_seconds: 40.0, cpu_seconds: 10.0 }, Cost::default());
+        let slow = Cost { wall_seconds: 40.0, cpu_seconds: 10.0 };
+        let quick = Cost::default();
         let mut costs = Costs::parse("3 1 a b::now_quick\r\n\n").expect("valid");
         costs.set("a b::now_quick", quick);
         costs.set("a b::slow on etcd", slow);

@@ -56,7 +56,8 @@ pub fn test(arguments: &[&str]) -> Result<(), String> {
     images::make_dir(&dir())?;
     let _lock = lock(&dir().join("lock"))?;
     // This process was cargo before, so it has the CPU time of xtask's own build.
-    let (start, cpu_before) = (Instant::now(), process::own_cpu_seconds());
+    let start = Instant::now();
+    let cpu_before = process::own_cpu_seconds();
     let so_far =
         || Cost { wall_seconds: start.elapsed().as_secs_f64(), cpu_seconds: process::own_cpu_seconds() - cpu_before };
     let table = dir().join("times.tsv");
@@ -165,7 +166,8 @@ fn repeat<'a>(outcomes: &mut [Outcome<'a>], logs: &Path) -> Result<Vec<&'a str>,
     if failed.len() > MAX_REPEATED || !failed.iter().all(|end| may_repeat(end)) {
         return Ok(Vec::new());
     }
-    let (logs, mut unsteady) = (logs.join("repeated"), Vec::new());
+    let logs = logs.join("repeated");
+    let mut unsteady = Vec::new();
     images::make_dir(&logs)?;
     for first in failed {
         let second = queue::run(&[first.job], Capacity { cores: 1, max_jobs: 1 }, &logs, |_| {})?;

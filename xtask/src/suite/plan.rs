@@ -60,7 +60,8 @@ pub fn named(names: &[&str], flags: &[&str], costs: &Costs) -> Result<Vec<Job>, 
         let place = if is_exact { "as its whole name, with its modules" } else { "in its name" };
         return Err(format!("no test has {name:?} {place}, and no step has that name"));
     }
-    let (mut jobs, mut advice) = (Vec::new(), String::new());
+    let mut jobs = Vec::new();
+    let mut advice = String::new();
     for (_, program) in build_matching(&tests, matches)? {
         let (active, ignored) = program.active_and_ignored(&[names, flags].concat())?;
         for test in ignored {
@@ -80,7 +81,8 @@ pub fn named(names: &[&str], flags: &[&str], costs: &Costs) -> Result<Vec<Job>, 
 /// # Errors
 /// When git does not know the commit, or a build fails.
 pub fn changed(since: Option<&str>, costs: &Costs) -> Result<Vec<Job>, String> {
-    let (files, crates) = (changed::files(since)?, workspace::crates()?);
+    let files = changed::files(since)?;
+    let crates = workspace::crates()?;
     if files.is_empty() {
         return Ok(Vec::new());
     }

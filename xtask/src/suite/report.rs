@@ -44,7 +44,8 @@ impl Outcome<'_> {
 
     /// The problem with the most telling lines of the output.
     fn failure(&self) -> Option<String> {
-        let (problem, output) = (self.problem.as_ref()?, self.output());
+        let problem = self.problem.as_ref()?;
+        let output = self.output();
         let shown = telling_lines(&output);
         Some(format!("==> FAILED {} ({problem}), see {}\n{}\n", self.job.name, self.log.display(), shown.join("\n")))
     }
@@ -139,7 +140,8 @@ mod tests {
             problem: (number == 0).then(|| "exit status: 101".to_owned()),
             log: "/no/log".into(),
         });
-        let (build, total) = (Cost::default(), Cost::default());
+        let build = Cost::default();
+        let total = Cost::default();
         let report = Report { build, total, outcomes: outcomes.collect(), unsteady: Vec::new() };
         let summary = report.summary();
         assert!(summary.starts_with("==> FAILED job-0 (exit status: 101), see /no/log\n"), "{summary}");

@@ -52,7 +52,9 @@ const WANTED: &str = "want one of NAME..., STEP..., --changed [COMMIT], --all an
 /// When a flag is unknown, or the arguments contradict each other.
 pub fn parse<'a>(arguments: &[&'a str]) -> Result<Request<'a>, String> {
     let mut request = Request::default();
-    let (mut words, mut flags, mut scopes) = (Vec::new(), Vec::new(), Vec::new());
+    let mut words = Vec::new();
+    let mut flags = Vec::new();
+    let mut scopes = Vec::new();
     let takes_value = |argument: &str| WITH_VALUE.iter().any(|flag| argument.starts_with(flag));
     let parts = |&argument: &&'a str| argument.splitn(if takes_value(argument) { 2 } else { 1 }, '=');
     let mut rest = arguments.iter().flat_map(parts).peekable();

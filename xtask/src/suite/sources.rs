@@ -40,7 +40,8 @@ fn search(file: &Path, owns_folder: bool, prefix: &str, found: &mut TargetConten
     let beside = file.parent().unwrap_or(file);
     let folder = if owns_folder { beside.to_owned() } else { file.with_extension("") };
     for (module, path) in modules {
-        let (prefix, place) = (format!("{prefix}{module}::"), folder.join(module.replace("::", "/")));
+        let prefix = format!("{prefix}{module}::");
+        let place = folder.join(module.replace("::", "/"));
         match path {
             Some(path) => search(&beside.join(path), true, &prefix, found),
             None if place.with_extension("rs").is_file() => search(&place.with_extension("rs"), false, &prefix, found),
@@ -63,7 +64,9 @@ impl Outline {
         let mut outline = Outline::default();
         // The inline modules around the present line, with their indentation.
         let mut open: Vec<(&str, usize)> = Vec::new();
-        let (mut path, mut is_test, mut has_macro_of_tests) = (None, false, false);
+        let mut path = None;
+        let mut is_test = false;
+        let mut has_macro_of_tests = false;
         for line in source.lines() {
             let code = line.trim_start();
             let indentation = line.len() - code.len();

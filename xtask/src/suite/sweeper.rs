@@ -106,7 +106,8 @@ mod tests {
             child
         };
         let id = format!("test-{}", std::process::id());
-        let (mut ours, mut other) = (start(&id), start(&format!("{id}0")));
+        let mut ours = start(&id);
+        let mut other = start(&format!("{id}0"));
         assert_eq!(end_processes(&id, Duration::from_millis(100)), ["sh"]);
         assert_eq!(ours.wait().expect("ended").signal(), Some(9));
         assert_eq!(other.wait().expect("ended").code(), Some(0));

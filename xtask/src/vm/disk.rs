@@ -51,7 +51,8 @@ impl Kernel {
     }
 
     fn unpack(platform: Platform, work: &Path) -> Result<(), String> {
-        let (into, root) = (work.join("packages"), work.join("root"));
+        let into = work.join("packages");
+        let root = work.join("root");
         if platform == Platform::Native {
             setup::unpack(&[&setup::kernel_package()?], &into, &root)?;
         } else {
@@ -271,7 +272,8 @@ fn copy_test_data(root: &Path) -> Result<(), String> {
 pub fn modules(kernel: &Kernel, root: &Path) -> Result<(), String> {
     let place = root.join("lib/modules").join(kernel.modules.file_name().unwrap_or_default());
     for dir in MODULES {
-        let (from, to) = (kernel.modules.join("kernel").join(dir), place.join("kernel").join(dir));
+        let from = kernel.modules.join("kernel").join(dir);
+        let to = place.join("kernel").join(dir);
         if from.is_dir() {
             copy(&from, &to)?;
         }

@@ -64,11 +64,13 @@ pub(super) fn news_in_order(message: &AlarmMessage) -> Vec<&Alarm> {
 }
 
 fn paragraph(alarm: &Alarm) -> String {
-    let (subject, cause) = (subject(alarm), log_line::escape(&alarm.cause));
+    let subject = subject(alarm);
+    let cause = log_line::escape(&alarm.cause);
     let since = alarm.since.unwrap_or_default();
     let Some(end) = alarm.ended_at else {
         let again = if alarm.flapping { " (again)" } else { "" };
-        let (severity, command) = (log_line::escape(&alarm.severity.to_uppercase()), log_line::escape(&alarm.command));
+        let severity = log_line::escape(&alarm.severity.to_uppercase());
+        let command = log_line::escape(&alarm.command);
         return format!("{severity}{again} {subject}, since {since}\n{cause}\n$ {command}");
     };
     // A clock that has jumped can put the end before the beginning.

@@ -153,14 +153,16 @@ fn a_write_without_an_answer_repeats_nothing() {
 fn a_late_message_has_the_newest_words_and_announces_no_mended_problem_as_open() {
     let mut world = World::new(1);
     let changed = |name, severity: &str| {
-        let (cause, command) = ("new".to_owned(), "new".to_owned());
+        let cause = "new".to_owned();
+        let command = "new".to_owned();
         Problem { severity: severity.to_owned(), cause, command, ..problem("PodCrashing", name) }
     };
     let [told, open, mended] = ["told", "open", "mended"].map(|name| problem("PodCrashing", name));
     world.have(std::slice::from_ref(&told), 100);
     world.refusal = refusal(600);
     world.have(&[told, open, mended], 100);
-    let (writes, newer) = (world.writes, ["told", "open", "mended"].map(|name| changed(name, "critical")));
+    let writes = world.writes;
+    let newer = ["told", "open", "mended"].map(|name| changed(name, "critical"));
     world.have(&newer, 490);
     assert_eq!(world.writes, writes, "a new cause needs no write");
     world.refusal = None;

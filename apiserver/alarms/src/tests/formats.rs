@@ -111,7 +111,8 @@ fn no_text_exceeds_the_limit_of_its_receiver() {
         let count = random.usize(1..80);
         let mut problems: Vec<_> = (0..count).map(|n| crash(&name(n), &letter.repeat(random.usize(..700)))).collect();
         problems.push(problem("NodeLost", "lost"));
-        let (cluster, log) = (letter.repeat(63), (letter.repeat(random.usize(1..900)) + "\n").repeat(20));
+        let cluster = letter.repeat(63);
+        let log = (letter.repeat(random.usize(1..900)) + "\n").repeat(20);
         let message = |format| first_message(format, &cluster, &problems, log.as_bytes());
         let slack = json_of(&message(AlarmFormat::Slack))["text"].as_str().expect("a text").to_owned();
         let ntfy = message(AlarmFormat::Ntfy).request();
@@ -125,7 +126,8 @@ fn no_text_exceeds_the_limit_of_its_receiver() {
 #[test]
 fn a_webhook_is_resolved_only_when_no_alarm_of_its_group_is_open() {
     let mut world = World::with(1, target(AlarmFormat::Alertmanager));
-    let (a, b) = (problem("NodeLost", "a"), problem("PodCrashing", "b"));
+    let a = problem("NodeLost", "a");
+    let b = problem("PodCrashing", "b");
     world.have(&[a.clone(), b], 20);
     world.have(&[a], 100);
     world.servers[0].is_cut_off = true;
@@ -147,7 +149,8 @@ fn a_webhook_is_resolved_only_when_no_alarm_of_its_group_is_open() {
         [true, "resolved", ["resolved"]],
     ]);
     assert_eq!(Json::from_iter(brief), wanted);
-    let (first, last) = (&bodies[0]["alerts"][0], &bodies[4]["alerts"][0]);
+    let first = &bodies[0]["alerts"][0];
+    let last = &bodies[4]["alerts"][0];
     assert!(first["fingerprint"] == last["fingerprint"] && last["endsAt"] == first["startsAt"], "{last}");
     assert_eq!(bodies[2]["groupKey"], bodies[3]["groupKey"]);
 }

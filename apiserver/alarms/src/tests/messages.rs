@@ -12,7 +12,8 @@ fn a_problem_gives_one_message_at_its_beginning_and_one_at_its_end() {
         world.has_summaries = has_summaries;
         assert_eq!(world.run(600), SILENCE);
         assert_eq!(world.writes, usize::from(has_summaries), "only the choice of the sender");
-        let (a, b) = (problem("NodeLost", "a"), problem("PodCrashing", "b"));
+        let a = problem("NodeLost", "a");
+        let b = problem("PodCrashing", "b");
         assert_eq!(world.have(std::slice::from_ref(&a), 5), SILENCE);
         assert_eq!(world.have(&[a, b], 6), ["+a +b"], "problems that begin together share a message");
         let writes = world.writes;

@@ -161,7 +161,8 @@ impl World {
     }
 
     fn restart(&mut self, index: usize) {
-        let (outage, new) = (self.servers[index].courier.outage().to_vec(), self.new_server());
+        let outage = self.servers[index].courier.outage().to_vec();
+        let new = self.new_server();
         self.servers[index] = Server { courier: new.courier.with_outage(outage), ..new };
     }
 
@@ -172,7 +173,9 @@ impl World {
     }
 
     fn run(&mut self, seconds: u64) -> Vec<String> {
-        let (problems, undecided, is_certain) = (&self.problems, &self.undecided, self.is_certain);
+        let problems = &self.problems;
+        let undecided = &self.undecided;
+        let is_certain = self.is_certain;
         self.findings = Findings::new(&self.target, FoundList { problems, undecided, is_certain, in_namespace });
         self.lists += 1;
         let before = self.received.len();
@@ -204,7 +207,8 @@ impl World {
                 Some(Duration::from_secs(self.seconds - server.summary_at))
             };
             let Server { id, cached, .. } = &self.servers[index];
-            let (sender_summary, own_summary) = (age(&cached.status.sender), age(id));
+            let sender_summary = age(&cached.status.sender);
+            let own_summary = age(id);
             let server = &mut self.servers[index];
             let step = server.courier.next(&CourierSight {
                 now,

@@ -38,7 +38,9 @@ fn history(seed: u64) {
     (world.refusal, world.is_certain, world.loses_answers) = (None, true, false);
     world.run(1_500);
 
-    let (mut begun, mut ended, mut repeats) = (BTreeMap::new(), BTreeMap::new(), 0);
+    let mut begun = BTreeMap::new();
+    let mut ended = BTreeMap::new();
+    let mut repeats = 0;
     for (at, message) in &world.received {
         let mut is_repeat = false;
         for word in news(message).split(' ') {

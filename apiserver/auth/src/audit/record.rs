@@ -79,7 +79,8 @@ impl AuditLog {
         admission: AuthCheck,
         refusal: Option<&Status>,
     ) -> Option<Box<Record>> {
-        let (path, method) = (head.uri.path(), head.method.as_str().to_ascii_lowercase());
+        let path = head.uri.path();
+        let method = head.method.as_str().to_ascii_lowercase();
         let call = path.strip_prefix("/minipod.v1.Objects/").unwrap_or_default();
         let user = admission.user.unwrap_or_else(|| User::anonymous().into());
         let allowed = admission.rights.first().filter(|_| refusal.is_none());

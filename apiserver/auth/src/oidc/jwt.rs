@@ -36,7 +36,8 @@ impl Jwt<'_> {
         if self.head.get("crit").is_some() || self.head.get("kid").is_some_and(|id| *id != key.id) {
             return false;
         }
-        let (signed, signature) = (self.signed.as_bytes(), &self.signature);
+        let signed = self.signed.as_bytes();
+        let signature = &self.signature;
         match (self.head["alg"].as_str(), &key.numbers) {
             (Some("RS256"), Numbers::Rsa(key)) => key.verify(&RSA_PKCS1_2048_8192_SHA256, signed, signature).is_ok(),
             (Some("ES256"), Numbers::P256(key)) => key.verify(signed, signature).is_ok(),

@@ -112,7 +112,8 @@ async fn accept(listener: &TcpListener) -> TcpStream {
 }
 
 fn socket_of(accepted: &TcpStream) -> ClientSocket {
-    let (client, server) = (accepted.peer_addr().expect("a client"), accepted.local_addr().expect("an address"));
+    let client = accepted.peer_addr().expect("a client");
+    let server = accepted.local_addr().expect("an address");
     client_socket(client, server).expect("ask the kernel").expect("the client is there")
 }
 

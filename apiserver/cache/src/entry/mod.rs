@@ -75,7 +75,9 @@ impl CachedObject {
     }
 
     fn from_parts(key: &str, object: LazyObject, outline: Outline, inner: Bytes, revision: i64) -> CachedObject {
-        let (key, outline, spec_revision) = (key.to_owned(), Arc::new(outline), revision);
+        let key = key.to_owned();
+        let outline = Arc::new(outline);
+        let spec_revision = revision;
         CachedObject { object, outline, key, inner, revision, spec_revision, committed_us: 0, is_routine: false }
     }
 

@@ -94,7 +94,8 @@ impl Outline {
 
     /// The outline of an object.
     pub fn of(object: &Object) -> Outline {
-        let (meta, bound) = (object.meta(), object.as_pod().filter(|pod| pod.node_name().is_some()));
+        let meta = object.meta();
+        let bound = object.as_pod().filter(|pod| pod.node_name().is_some());
         let resizing = bound.filter(|pod| !pod.is_terminal() && resize::is_deferred(pod));
         Outline {
             uid: meta.uid.as_str().into(),

@@ -190,7 +190,8 @@ mod tests {
 
     #[test]
     fn the_selected_fields_are_those_of_the_whole_pod_whatever_its_bytes() {
-        let (mut rng, mut valid) = (TestRng(1), 0);
+        let mut rng = TestRng(1);
+        let mut valid = 0;
         for round in 0..5_000 {
             let mut bytes = pod().encode_to_vec();
             for _ in 0..rng.roll(3) {

@@ -256,7 +256,8 @@ fn random_pod(test_rng: &mut TestRng, name: &str) -> Pod {
     let required_during_scheduling_ignored_during_execution: Vec<_> =
         (0..test_rng.roll(3)).map(|_| random_term(test_rng)).collect();
     let away = PodAntiAffinity { required_during_scheduling_ignored_during_execution, ..PodAntiAffinity::default() };
-    let (pod_affinity, pod_anti_affinity) = (test_rng.one_in(3).then_some(near), test_rng.one_in(3).then_some(away));
+    let pod_affinity = test_rng.one_in(3).then_some(near);
+    let pod_anti_affinity = test_rng.one_in(3).then_some(away);
     pod.spec_mut().affinity = Some(Box::new(Affinity { pod_affinity, pod_anti_affinity, ..Affinity::default() }));
     if test_rng.one_in(2) {
         pod.spec_mut().topology_spread_constraints = (0..test_rng.roll(3)).map(|_| random_spread(test_rng)).collect();
@@ -283,7 +284,8 @@ fn random_node(test_rng: &mut TestRng, at: u64) -> Node {
 /// In random clusters, the rules must exclude the same nodes as the reference does, for each pod of a batch.
 #[test]
 fn batch_rules_say_what_the_reference_says() {
-    let (mut refusals, mut grants) = (0, 0);
+    let mut refusals = 0;
+    let mut grants = 0;
     for seed in 1..=400 {
         let mut test_rng = TestRng(u64::wrapping_mul(seed, 0x9e37_79b9_7f4a_7c15));
         let nodes: Vec<Node> = (0..4 + test_rng.roll(4)).map(|at| random_node(&mut test_rng, at)).collect();

@@ -187,7 +187,8 @@ impl Counter {
         match changes_since(self.revision).as_ref() {
             ChangesSince::Changes(changes, revision) => {
                 for (before, after) in changes {
-                    let (before, after) = (bound_pod(before.as_deref()), bound_pod(after.as_deref()));
+                    let before = bound_pod(before.as_deref());
+                    let after = bound_pod(after.as_deref());
                     let is_counted = |(_, pod): &(&str, &Pod)| self.counted.selects_pod(pod, labels_of);
                     let old = before.filter(is_counted).map(|(node, _)| node);
                     let new = after.filter(is_counted).map(|(node, _)| node);
@@ -199,7 +200,8 @@ impl Counter {
                 self.revision = *revision;
             }
             ChangesSince::All(pods, revision) => {
-                let (counted, topology_key) = (self.counted.clone(), self.topology_key.clone());
+                let counted = self.counted.clone();
+                let topology_key = self.topology_key.clone();
                 *self = Counter {
                     revision: *revision,
                     namespaces_revision,

@@ -156,7 +156,8 @@ impl CounterQuery<'_> {
         let revision = match &*changes {
             ChangesSince::Changes(changes, revision) => {
                 for change in changes.iter().filter(|change| !keeps_node_and_rules(change)) {
-                    let (before, after) = (bound_pod(change.0.as_deref()), bound_pod(change.1.as_deref()));
+                    let before = bound_pod(change.0.as_deref());
+                    let after = bound_pod(change.1.as_deref());
                     self.count_anti_affinity(before, -1);
                     self.count_anti_affinity(after, 1);
                 }

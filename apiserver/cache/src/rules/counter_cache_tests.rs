@@ -112,7 +112,8 @@ fn said(query: &mut CounterQuery, counted: &Counted) -> (Vec<Option<i64>>, i64, 
 /// After random changes of pods, nodes and namespaces, the kept counters must give the same counts as new ones.
 #[test]
 fn counters_that_follow_are_those_counted_anew() {
-    let (mut told, mut zones) = (0, 0);
+    let mut told = 0;
+    let mut zones = 0;
     for seed in 1..=100 {
         let mut test_rng = TestRng(u64::wrapping_mul(seed, 0x9e37_79b9_7f4a_7c15));
         let untainted = Inclusion {
@@ -130,8 +131,10 @@ fn counters_that_follow_are_those_counted_anew() {
             Counted::Repelling(Who { namespaces: ["ns1".to_owned()].into(), ..who("app=a1", None) }),
         ];
         let mut kept = CounterCache::default();
-        let (mut pods, mut nodes) = (Kept::default(), Kept::default());
-        let (mut teams, mut relabelled) = ([false, true], 0);
+        let mut pods = Kept::default();
+        let mut nodes = Kept::default();
+        let mut teams = [false, true];
+        let mut relabelled = 0;
         for now in 1..60 {
             pods.step(&mut test_rng, 8, pod);
             nodes.step(&mut test_rng, 4, node);
@@ -143,7 +146,8 @@ fn counters_that_follow_are_those_counted_anew() {
                 let team = if namespace == "ns0" { teams[0] } else { teams[1] };
                 Labels::from([("team".to_owned(), if team { "x" } else { "y" }.to_owned())])
             };
-            let (of_pods, of_nodes) = (|since| pods.changes_since(since, now), |since| nodes.changes_since(since, now));
+            let of_pods = |since| pods.changes_since(since, now);
+            let of_nodes = |since| nodes.changes_since(since, now);
             let cluster_view =
                 || ClusterView { labels_of: &labels_of, namespaces_at: relabelled, pods: &of_pods, nodes: &of_nodes };
             let mut fresh = CounterCache::default();
@@ -156,7 +160,8 @@ fn counters_that_follow_are_those_counted_anew() {
                 if test_rng.one_in(5) {
                     continue;
                 }
-                let (want, found) = (said(&mut want, counted), said(&mut found, counted));
+                let want = said(&mut want, counted);
+                let found = said(&mut found, counted);
                 assert_eq!(found, want, "seed {seed}, step {now}, {counted:?}");
                 told += want.1;
                 zones = zones.max(want.2.0);

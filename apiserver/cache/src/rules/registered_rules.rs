@@ -108,7 +108,8 @@ impl RegisteredRules {
     pub fn new(mut all: Vec<Announcement>) -> RegisteredRules {
         all.sort_unstable();
         all.dedup();
-        let (mut by_namespace, mut anywhere) = (HashMap::<String, Vec<usize>>::new(), Vec::new());
+        let mut by_namespace = HashMap::<String, Vec<usize>>::new();
+        let mut anywhere = Vec::new();
         for (index, announcement) in all.iter().enumerate() {
             if announcement.anywhere {
                 anywhere.push(index);
@@ -186,7 +187,8 @@ impl RegisteredRules {
         additions: &[Announcement],
         needed: Option<&BTreeSet<Announcement>>,
     ) -> (RegisteredRules, ConflictKeys) {
-        let (mut all, mut dropped) = (self.all.clone(), 0);
+        let mut all = self.all.clone();
+        let mut dropped = 0;
         if let Some(needed) = needed {
             all.retain(|announcement| {
                 let keep = needed.contains(announcement) || needed.iter().any(|other| announcement.covers(other));

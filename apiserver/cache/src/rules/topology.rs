@@ -95,7 +95,8 @@ impl Topology {
         let id = self.id(name);
         let Some(slot) = self.nodes.get_mut(id) else { return };
         let old = std::mem::replace(slot, node);
-        let (old, new) = (old.as_deref().and_then(as_node), slot.as_deref().and_then(as_node));
+        let old = old.as_deref().and_then(as_node);
+        let new = slot.as_deref().and_then(as_node);
         let same = match (old, new) {
             (Some(old), Some(new)) => old.meta().labels == new.meta().labels && old.spec().taints == new.spec().taints,
             (None, None) => true,

@@ -75,7 +75,8 @@ impl Client {
     /// # Errors
     /// When the CA cannot be reached or refuses, the DNS cannot be changed, or the journal fails.
     pub async fn obtain(&self, record: &Record, journal: &mut impl Journal) -> Result<Pair, Failure> {
-        let (settings, host) = (&self.settings, record.host.as_str());
+        let settings = &self.settings;
+        let host = record.host.as_str();
         let mut proof = record.order().and_then(|order| order.proof.clone());
         let attempt = async {
             let (transport, directory) = self.server().await?;
@@ -156,7 +157,8 @@ impl Attempt<'_> {
             Some(order) => (order.clone(), self.session.post(&order.url, None).await?),
             None => self.create(record, journal).await?,
         };
-        let (mut has_answered, mut has_requested) = (false, false);
+        let mut has_answered = false;
+        let mut has_requested = false;
         let mut pause = POLL_PAUSES.0;
         loop {
             let state: OrderState = answer.json()?;
@@ -186,7 +188,8 @@ impl Attempt<'_> {
     }
 
     async fn create(&mut self, record: &Record, journal: &mut impl Journal) -> Result<(Order, Answer), Failure> {
-        let (directory, profile) = (self.session.directory, self.settings.profile.as_deref());
+        let directory = self.session.directory;
+        let profile = self.settings.profile.as_deref();
         let offered: Vec<_> = directory.meta.iter().flat_map(|meta| &meta.profiles).flat_map(|it| it.keys()).collect();
         // A CA without profiles would ignore the field.
         if let Some(profile) = profile.filter(|profile| !offered.iter().any(|name| name == profile)) {

@@ -43,7 +43,8 @@ impl World {
 
     /// Keeps only what a Secret keeps.
     fn store(&mut self, record: Record) {
-        let (data, annotations) = (record.data(), record.annotations());
+        let data = record.data();
+        let annotations = record.annotations();
         let annotation = |key: &str| annotations.iter().find(|(name, _)| *name == key)?.1;
         self.record = Record::read(&record.host, annotation, |key| data.get(key).map(Vec::as_slice));
         assert_eq!(self.record, record);
@@ -291,7 +292,8 @@ fn a_certificate_without_a_route_stays_for_a_week() {
 fn a_ca_that_is_back_before_the_end_is_asked_before_the_end() {
     for life in [240, DAY, 160 * HOUR, 90 * DAY] {
         for pair in World::with_life(life).failures(&Failure::passing("away")).windows(2) {
-            let (pause, rest) = (pair[1] - pair[0], NOW + life - pair[0]);
+            let pause = pair[1] - pair[0];
+            let rest = NOW + life - pair[0];
             assert!((10..=900).contains(&pause) && (pause < rest || rest <= 10), "{life}: {pause} s of {rest} s");
         }
     }

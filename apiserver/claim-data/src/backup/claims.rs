@@ -97,7 +97,8 @@ fn source(run: &Run, job: &ClaimsJob<'_>, claim: &CopyName, node: &str) -> Backu
 
 /// A slow part of the cluster's backup outlives its job, so it has to notice the end of its plan by itself.
 async fn until_report(run: &Run, agent: &mut Agent) -> Attempt<Option<Report>> {
-    let (mut seen_bytes, mut since) = (0, Instant::now());
+    let mut seen_bytes = 0;
+    let mut since = Instant::now();
     while plan::exists(run.cluster.cache(), &run.plan) {
         if let Ok(report) = tokio::time::timeout(LOOK_EVERY, agent.next()).await {
             return report;

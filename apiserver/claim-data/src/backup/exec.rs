@@ -29,7 +29,8 @@ pub async fn run_hook(run: &Run, hook: &Hook, pod: &Pod) -> Attempt<()> {
 
 /// Returns the plan's author, if that user may run programs in the pod. The empty name stands for all pods.
 pub fn permit_exec(run: &Run, namespace: &str, pod: &str) -> Attempt<User> {
-    let (namespace, name) = (namespace.to_owned(), pod.to_owned());
+    let namespace = namespace.to_owned();
+    let name = pod.to_owned();
     let right = Right { subresource: "exec", namespace, name, ..Right::new("create", "", "pods") };
     let author = run.author()?;
     run.cluster.chain.access.check(&author, &[right])?;

@@ -95,7 +95,8 @@ pub async fn run(cluster: &Arc<Cluster>, object: &Object) -> Attempt<()> {
         ended = protect::attempt(run.shelf.clone(), run.clone(), plan.clone()) => ended,
         never = progress => never,
     };
-    let (kind, meta) = (plan.kind(), &plan.metadata);
+    let kind = plan.kind();
+    let meta = &plan.metadata;
     let Some(outcome) = outcome else {
         cluster.write_status(kind, meta, &status).await?;
         tokio::time::sleep(REST_PAUSE).await;

@@ -36,7 +36,8 @@ async fn wake_and_renew(run: &Run, stand_in: &Pod, renewal: &mut JoinSet<()>) ->
     // Only the pods of a StatefulSet have names that a role can know.
     permit_exec(run, stand_in.namespace(), if kind == Kind::StatefulSet { stand_in.name() } else { "" })?;
     let key = format!("{}/{name}", stand_in.namespace());
-    let (cluster, held_key) = (Arc::clone(&run.cluster), key.clone());
+    let cluster = Arc::clone(&run.cluster);
+    let held_key = key.clone();
     renewal.spawn(async move {
         loop {
             tokio::time::sleep(RENEW_EVERY).await;
@@ -59,7 +60,8 @@ async fn hold(cluster: &Cluster, kind: Kind, key: &str) -> Attempt<()> {
 
 /// Each pod gets the longest time of a wake, because a StatefulSet starts them one after the other.
 async fn until_ready(view: &(dyn ClusterView + Sync), kind: Kind, key: &str) -> Attempt<()> {
-    let (mut fewest, mut since) = (usize::MAX, Instant::now());
+    let mut fewest = usize::MAX;
+    let mut since = Instant::now();
     while let Some(workload) = view.get(kind, key) {
         let lacking = count_lacking(view, &workload);
         if lacking == 0 {

@@ -143,7 +143,8 @@ impl Switch<'_> {
 
     /// Copies all that can be copied while the pods run, and frees the place.
     async fn copy(&mut self) -> Attempt<()> {
-        let (cluster, status) = (self.cluster, self.status);
+        let cluster = self.cluster;
+        let status = self.status;
         let mut place = self.change.place.take();
         let is_move = !self.change.source.is_restore();
         if is_move && place.is_none() {
@@ -187,7 +188,8 @@ impl Switch<'_> {
 
     /// If the pods may not end now, the status gets the reason.
     async fn turns_if_pods_may_end(&self) -> Attempt<Option<(Turn, Turn)>> {
-        let (cluster, claims) = (self.cluster, &self.change.group.claims);
+        let cluster = self.cluster;
+        let claims = &self.change.group.claims;
         // A promotion may have come first.
         cluster.check_same_copies(claims).await?;
         let mut refusal = self.refusal_of_budgets().await?;

@@ -37,7 +37,9 @@ pub fn wanted_by(view: &dyn ClusterView, pods: &[Pod]) -> Vec<WantedImage> {
 /// The image, its policy, and the keys of its Secrets. A helper gets the content that its revision has in other pods.
 fn of_helper(helper: &PodHelper) -> Option<(String, &str, &[String])> {
     let container = helper.container.as_ref()?;
-    let (tag, policy, secrets) = (&container.image, &*container.image_pull_policy, &*helper.image_pull_secrets);
+    let tag = &container.image;
+    let policy = &*container.image_pull_policy;
+    let secrets = &*helper.image_pull_secrets;
     Some(match helper.pinned_image.as_ref().filter(|pin| pin.name == *tag && !tag.contains("sha256:")) {
         Some(pin) if pin.digest.is_empty() => (pin.id.clone(), "Never", secrets),
         Some(pin) => {

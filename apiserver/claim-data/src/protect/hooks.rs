@@ -73,7 +73,8 @@ impl Hooks {
                 }
             };
             for (stand_in, setback) in unwoken {
-                let (concerned, setback) = (self.pending_of(&stand_in), setback.about(&path));
+                let concerned = self.pending_of(&stand_in);
+                let setback = setback.about(&path);
                 if concerned.is_empty() {
                     self.go_on_without_pod(setback.clone())?;
                 }

@@ -67,7 +67,9 @@ pub(super) async fn save(
     let blobs = images.iter().flat_map(|image| &image.status.versions).flat_map(ImageVersion::blobs);
     let blobs = BTreeMap::from_iter(blobs.map(|blob| (blob.digest.clone(), blob)));
     let digests = BTreeSet::from_iter(blobs.keys().cloned());
-    let (origin, runtime, wanted) = (Arc::clone(origin), Handle::current(), digests.clone());
+    let origin = Arc::clone(origin);
+    let runtime = Handle::current();
+    let wanted = digests.clone();
     let open = move |digest: &str| -> io::Result<Box<dyn Read>> {
         Ok(Box::new(BlobReader {
             pieces: origin.read_blob(&blobs[digest]),
@@ -84,7 +86,8 @@ pub(super) async fn save(
             locked.call(move |repository| repository.save_blobs(&digests, &refuse)).await?
         }
     };
-    let (mut lacking, mut failures) = (LackingImages::new(), Vec::new());
+    let mut lacking = LackingImages::new();
+    let mut failures = Vec::new();
     for image in &images {
         // The newest version decides the sentence. Nobody can bring back an older version that has no keeper.
         let needed = image.status.versions.iter().filter(|version| version.current || !version.nodes.is_empty());
@@ -125,7 +128,8 @@ impl Read for BlobReader {
 /// A blob from the backups, for a keeper. The stream ends with an error if the backups lack a part of it.
 pub fn read_saved_blob(found: &Arc<FoundBlobs>, blob: &ImageBlob) -> BlobStream {
     let (messages, pieces) = mpsc::channel(QUEUED_PIECES);
-    let (found, digest) = (Arc::clone(found), blob.digest.clone());
+    let found = Arc::clone(found);
+    let digest = blob.digest.clone();
     let mut writer = Writer { messages, wrap: Ok, piece_bytes: BLOB_FRAME_BYTES };
     tokio::task::spawn_blocking(move || {
         if let Err(error) = found.copy(&digest, &mut writer) {

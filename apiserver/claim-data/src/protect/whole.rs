@@ -89,7 +89,8 @@ impl Whole<'_> {
     }
 
     fn start(&mut self, namespace: String) {
-        let (making, patience) = (Arc::clone(self.making), self.patience);
+        let making = Arc::clone(self.making);
+        let patience = self.patience;
         self.running.spawn(async move {
             let exists = making.shelf.view().get(Kind::Namespace, &namespace).is_some();
             let outcome = if exists { part::save(&making, &namespace, patience).await } else { Default::default() };
@@ -174,7 +175,8 @@ impl Whole<'_> {
 
     /// Adds the images to a stored backup that lacks some. Returns the failures that another attempt may get past.
     async fn save_images(&mut self) -> Attempt<Vec<Setback>> {
-        let (shelf, stored) = (&self.making.shelf, self.stored.as_ref());
+        let shelf = &self.making.shelf;
+        let stored = self.stored.as_ref();
         let lacking = images::unsaved(shelf.view(), stored);
         if stored.is_none() || lacking.is_empty() {
             return Ok(Vec::new());
@@ -182,7 +184,8 @@ impl Whole<'_> {
         let locked = shelf.lock("", UNLIMITED).await?;
         let saved = images::save(shelf.view(), &self.making.origin, &locked).await?;
         if saved.lacking != lacking {
-            let (new, blobs) = (self.manifest(saved.lacking), saved.blobs);
+            let new = self.manifest(saved.lacking);
+            let blobs = saved.blobs;
             let written = locked.call(move |repository| repository.amend_with_blobs(&new, blobs)).await;
             locked.make_room().await;
             self.stored = Some(written?);

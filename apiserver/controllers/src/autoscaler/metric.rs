@@ -26,7 +26,8 @@ pub(super) struct AdapterSource<'a> {
 }
 
 pub(super) fn source(spec: &MetricSpec) -> MetricSource<'_> {
-    let (kind, described_object) = (&spec.r#type, &spec.object().described_object);
+    let kind = &spec.r#type;
+    let described_object = &spec.object().described_object;
     let adapter = |metric, target| MetricSource::Adapter(AdapterSource { kind, metric, described_object, target });
     let resource = |name, container, target| MetricSource::Resource(ResourceSource { name, container, target });
     match kind {
@@ -72,12 +73,14 @@ pub(super) fn status(spec: &MetricSpec, current: Option<MetricValueStatus>) -> M
             status.resource = current.map(|current| ResourceMetricStatus { name: name.into(), current, other_fields });
         }
         MetricSource::Resource(ResourceSource { name, container: Some(container), .. }) => {
-            let (name, container) = (name.to_owned(), container.to_owned());
+            let name = name.to_owned();
+            let container = container.to_owned();
             status.container_resource =
                 current.map(|current| ContainerResourceMetricStatus { name, container, current, other_fields });
         }
         MetricSource::Adapter(source) => {
-            let (metric, described_object) = (source.metric.clone(), source.described_object.clone());
+            let metric = source.metric.clone();
+            let described_object = source.described_object.clone();
             let Some(current) = current else { return status };
             match source.kind {
                 MetricSourceType::Pods => status.pods = Some(PodsMetricStatus { metric, current, other_fields }),

@@ -27,10 +27,14 @@ pub(super) fn propose(source: &ResourceSource, usage: &[Figure], situation: &Sit
     }
     let amount =
         |quantity: Quantity| if resource == CPU { quantity.milli_value_ceil() } else { quantity.value_ceil() } as f64;
-    let (mut used, mut aim, mut requested, mut measured) = (0.0, 0.0, 0.0, 0);
+    let mut used = 0.0;
+    let mut aim = 0.0;
+    let mut requested = 0.0;
+    let mut measured = 0;
     // The targets of the pods that do not count as measured: pods that are not ready, and ready pods without
     // measurements.
-    let (mut unready, mut missing) = (Vec::new(), Vec::new());
+    let mut unready = Vec::new();
+    let mut missing = Vec::new();
     for pod in &situation.pods {
         // Helpers count only by name, so that another team's release does not scale the app.
         let is_meant = |container: &str| match source.container {

@@ -12,7 +12,8 @@ fn replicas(fields: &str, loads: &[u64]) -> String {
          kind: HorizontalPodAutoscaler\nmetadata: {{name: h}}\n\
          spec: {{scaleTargetRef: {{kind: ReplicaSet, name: a}}, maxReplicas: 9, {fields}}}"
     ));
-    let (mut history, mut seen) = (ScalingHistory::default(), Vec::new());
+    let mut history = ScalingHistory::default();
+    let mut seen = Vec::new();
     let mut counter = CpuCounter::default();
     for load in loads {
         let names = cluster.set_phase("", "Ready").names("Pod");

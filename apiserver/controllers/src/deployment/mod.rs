@@ -114,7 +114,8 @@ pub(crate) fn plan(deployment: &StoredDeployment, context: &PlanContext, plan: &
     };
     let release = GuardedRelease::of(deployment, &sets, wanted, context, plan);
     let rollout = RolloutFacts { deployment, limits: Limits::of(spec), release, sources, view: context.view };
-    let (limits, release) = (&rollout.limits, rollout.release.as_ref());
+    let limits = &rollout.limits;
+    let release = rollout.release.as_ref();
     let alteration = new.filter(|_| matches!(found, NewSet::Altered(_))).map(|index| {
         format!(
             "a mutating webhook or policy, or a user, has changed the template of replica set {}: the pods get that \
@@ -330,7 +331,8 @@ fn update(
     plan: &mut ControllerPlan,
 ) {
     let RolloutFacts { deployment, limits, release, sources, view } = rollout;
-    let (mut meta, before) = (set.meta().clone(), set.spec().replicas);
+    let mut meta = set.meta().clone();
+    let before = set.spec().replicas;
     if replicas != before || replicas > 0 {
         note_size(&mut meta.annotations, limits);
     }

@@ -114,7 +114,8 @@ pub(super) fn rescale(sizes: &mut [Size], new: Option<usize>, limits: &Limits, r
     if recreates {
         return;
     }
-    let (before, allowed) = (total(sizes), if limits.replicas == 0 { 0 } else { limits.max() });
+    let before = total(sizes);
+    let allowed = if limits.replicas == 0 { 0 } else { limits.max() };
     let mut left = allowed - before;
     // The largest ReplicaSet comes first. Among those of equal size, the newest grows first and the oldest shrinks
     // first.

@@ -39,7 +39,9 @@ pub(super) fn write(
     context: &PlanContext,
     plan: &mut ControllerPlan,
 ) -> bool {
-    let (deployment, limits, release) = (facts.deployment, &facts.limits, facts.release.as_ref());
+    let deployment = facts.deployment;
+    let limits = &facts.limits;
+    let release = facts.release.as_ref();
     let is_released = release.is_none_or(|release| release.phase() == ReleasePhase::Released);
     let all: i64 = sets.iter().map(|set| set.status().replicas).sum();
     let wanted: i64 = sets.iter().map(|set| set.spec().replicas).sum();

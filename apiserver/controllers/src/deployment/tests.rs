@@ -19,7 +19,8 @@ fn an_update_keeps_its_bounds_at_every_step() {
             let mut cluster = cluster(&format!("replicas: {replicas}, strategy: {{rollingUpdate: {rolling}}}"));
             cluster.patch("Deployment a", NEW_IMAGE);
             loop {
-                let (pods, waiting) = (cluster.all("Pod"), cluster.pending());
+                let pods = cluster.all("Pod");
+                let waiting = cluster.pending();
                 assert!(pods.len() <= replicas + surge, "{replicas} {rolling}: {} pods", pods.len());
                 assert!(pods.len() - waiting.len() + unavailable >= replicas, "{replicas} {rolling}: too few");
                 let Some(next) = waiting.first() else { break };

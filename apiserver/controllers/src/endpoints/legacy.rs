@@ -37,7 +37,8 @@ pub(super) fn write(
     if stored.is_some_and(|stored| stored.meta().labels == labels && is_same_but_for_zeros(stored.json(), &content)) {
         return;
     }
-    let (namespace, name) = (service.meta().namespace.clone(), service.name().to_owned());
+    let namespace = service.meta().namespace.clone();
+    let name = service.name().to_owned();
     let meta = stored.map_or(ObjectMeta { namespace, name, ..ObjectMeta::default() }, |stored| stored.meta().clone());
     let endpoints = document(Kind::Endpoints, ObjectMeta { labels, ..meta }, content);
     plan.writes.push(if stored.is_some() { PlannedWrite::Update(endpoints) } else { PlannedWrite::Create(endpoints) });

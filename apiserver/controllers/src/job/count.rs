@@ -109,7 +109,8 @@ impl<'a> Tally<'a> {
             is_settled: tracked.is_empty(),
             ..Tally::default()
         };
-        let (has_succeeded, has_failed) = (conditions.is_true(SUCCESS.0), conditions.is_true(FAILURE.0));
+        let has_succeeded = conditions.is_true(SUCCESS.0);
+        let has_failed = conditions.is_true(FAILURE.0);
         let index_of = |pod: &Pod| annotation(pod, INDEX).filter(|index| *index < spec.index_count());
         // The count of failures orders the pods of an index even if the clock has jumped between them.
         let order = |object: &Object, pod: &Pod| (annotation(pod, INDEX_FAILURES), creation_order(object, context));

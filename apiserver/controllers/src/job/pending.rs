@@ -98,7 +98,8 @@ fn name_seed(job: &StoredJob, tally: &Tally) -> String {
 
 /// The active pods to delete: those with an invalid or duplicate index, and those beyond the `wanted` number.
 fn surplus<'a>(job: &StoredJob, tally: &Tally<'a>, wanted: i64) -> Vec<&'a Object> {
-    let (mut active, mut seen) = (tally.active.clone(), BTreeSet::new());
+    let mut active = tally.active.clone();
+    let mut seen = BTreeSet::new();
     pods::sort_for_deletion(&mut active);
     let mut is_right = |pod: &Pod| {
         !job.spec().is_indexed()

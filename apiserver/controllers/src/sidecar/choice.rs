@@ -74,7 +74,9 @@ impl Chooser<'_> {
     /// Chooses all unready pods, and up to `count` others. Those must run, unless `takes_pending` is true.
     pub fn choose(&self, mut count: usize, takes_pending: bool) -> Choice {
         let Chooser { sidecar, members, context, .. } = *self;
-        let (rollout, wanted, mut choice) = (&sidecar.spec.rollout, history::wanted(sidecar), Choice::default());
+        let rollout = &sidecar.spec.rollout;
+        let wanted = history::wanted(sidecar);
+        let mut choice = Choice::default();
         let mut due: Vec<&Member> = members.iter().filter(|member| member.may_change(context.now)).collect();
         due.retain(|member| takes_pending || member.is_running() || member.is_unready());
         if due.is_empty() {
@@ -111,7 +113,8 @@ impl Chooser<'_> {
             if counts && (count == 0 || (awaits_first && !is_first(member))) {
                 continue;
             }
-            let (pod, workload) = (member.pod, member.serving_workload());
+            let pod = member.pod;
+            let workload = member.serving_workload();
             let is_paced = can_make_unready(member, wanted) && (workload.is_some() || pace.has_budget(pod));
             let turn = match (member.is_on_trial(), is_on_trial(pod) || self.busy.contains(pod.uid())) {
                 // With two new helpers at once, no harm could be traced to its cause.
@@ -161,7 +164,8 @@ impl Chooser<'_> {
     }
 
     fn seat(&self, member: &Member, is_release: bool) -> Seat {
-        let (pod, now) = (member.pod, self.context.now);
+        let pod = member.pod;
+        let now = self.context.now;
         let is_young = pod.meta().creation_timestamp.is_some_and(|at| (now.seconds - at.seconds).abs() < STARTING_S);
         let is_open = || matches!(member.finding(self.sidecar, now), Some(Finding::Open(_)));
         if member.serving_workload().is_some_and(|workload| self.busy.contains(workload))

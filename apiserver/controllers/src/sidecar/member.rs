@@ -191,7 +191,8 @@ impl<'a> Member<'a> {
         revision: Option<&Revision>,
         on_trial: bool,
     ) -> (ObjectRef, HelperChange) {
-        let (target, source) = (self.target(), sidecar.source());
+        let target = self.target();
+        let source = sidecar.source();
         let Some(revision) = revision else { return (target, HelperChange::Remove { source }) };
         let mut version = versions::of(sidecar, revision, self.joins_later());
         // A gap is better than a rollback that waits for room.

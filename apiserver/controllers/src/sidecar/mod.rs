@@ -158,7 +158,8 @@ fn plan_release(
 
 /// The pods that have ended with a revision that is still judged. `evicted` loses all others.
 fn ended_pods<'a>(sidecar: &Sidecar, selected: &'a [SharedObject], evicted: &'a mut Vec<SharedObject>) -> Vec<&'a Pod> {
-    let (source, judged) = (sidecar.source(), history::unproved(&sidecar.status).map(|revision| revision.number));
+    let source = sidecar.source();
+    let judged = history::unproved(&sidecar.status).map(|revision| revision.number);
     let counts = |pod: &Pod| {
         let helper = pod.spec().helper_from(&source, Role::Current).filter(|_| pod.is_terminal());
         helper.is_some_and(|it| Some(it.revision) == judged && it.source_uid == sidecar.metadata.uid)

@@ -59,7 +59,8 @@ pub(super) struct Observer<'a> {
 
 /// The uids of the Jobs and CronJobs whose last pod has failed, among those with the stable revision or no helper.
 pub(super) fn failing_jobs(sidecar: &Sidecar, selected: &[SharedObject], view: &dyn ClusterView) -> HashSet<String> {
-    let (source, status) = (sidecar.source(), &sidecar.status);
+    let source = sidecar.source();
+    let status = &sidecar.status;
     let is_earlier = |it: &PodHelper| it.revision == status.stable_revision && it.revision != status.revision;
     let mut ended: Vec<&Pod> = selected.iter().filter_map(|it| it.as_pod()).filter(|pod| pod.is_terminal()).collect();
     ended.retain(|pod| {
@@ -129,7 +130,8 @@ fn breakage(report: &PodHelperStatus) -> Option<Finding> {
 impl Observer<'_> {
     /// The evidence on a pod's current version, and the notes for the next plan. `None` if the pod cannot show any.
     pub fn of_member<'p>(&self, member: &Member<'p>, known: Option<Seen>) -> Option<(Evidence<'p>, Seen)> {
-        let (pod, now) = (member.pod, self.context.now);
+        let pod = member.pod;
+        let now = self.context.now;
         let has_turn = member.report().is_none_or(|report| report.reason != POD_INITIALIZING);
         let current = member.current.filter(|_| member.is_reachable && has_turn)?;
         let stage = stage_of(member);
@@ -164,7 +166,8 @@ impl Observer<'_> {
 
     /// The evidence of a pod that has ended.
     pub fn of_ended<'p>(&self, pod: &'p Pod) -> Option<Evidence<'p>> {
-        let (version, status) = (pod.spec().helper_from(&self.sidecar.source(), Role::Current)?, pod.status());
+        let version = pod.spec().helper_from(&self.sidecar.source(), Role::Current)?;
+        let status = pod.status();
         let finding = if pod.phase() == Phase::Succeeded {
             let has_run = status.of_helper(version).is_some_and(|it| it.attempt.is_some() && it.crash.is_empty());
             if has_run { Finding::Proved } else { Finding::Silent }

@@ -71,7 +71,8 @@ impl Tried {
 
     pub(super) fn survey(&mut self, sidecar: &Sidecar, members: &[Member], context: &PlanContext) -> Survey {
         let view = context.view;
-        let (mut known, mut survey) = (std::mem::take(&mut self.outcomes), Survey::default());
+        let mut known = std::mem::take(&mut self.outcomes);
+        let mut survey = Survey::default();
         let Some(revision) = history::unproved(&sidecar.status) else {
             return survey;
         };
@@ -82,7 +83,8 @@ impl Tried {
         }
         let (left_out, reached): (Vec<&Member>, Vec<&Member>) =
             members.iter().partition(|member| matches!(member.state, State::LeftOut));
-        let (with_old_pods, with_reached_pods) = (workloads(&left_out), workloads(&reached));
+        let with_old_pods = workloads(&left_out);
+        let with_reached_pods = workloads(&reached);
         // A workload that wakes meanwhile goes on waiting. Otherwise its starting pod would get the revision.
         let waits = |uid: &&str| matches!(known.get(*uid), Some((_, Outcome::Waits { .. })));
         let woken: HashSet<&str> = with_reached_pods.iter().copied().filter(waits).collect();
@@ -140,7 +142,9 @@ impl Tried {
 
     /// Takes the least of several messages, so that the status does not change with the order of a hash table.
     fn sum_up(&self, survey: &mut Survey, has_pods: bool) {
-        let (mut failures, mut skips, mut losses) = (Vec::new(), Vec::new(), Vec::new());
+        let mut failures = Vec::new();
+        let mut skips = Vec::new();
+        let mut losses = Vec::new();
         let mut fits_somewhere = has_pods || !survey.due.is_empty();
         for (_, outcome) in self.outcomes.values() {
             match outcome {

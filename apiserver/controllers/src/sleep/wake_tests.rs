@@ -113,7 +113,8 @@ fn a_policy_may_select_one_pod_of_a_stateful_set() {
 fn a_workload_stays_awake_if_clients_depend_on_additions_to_its_pods() {
     let additions = "{metadata: {labels: {role: main}}, \
         spec: {initContainers: [{name: mesh, ports: [{name: mesh, containerPort: 9000, protocol: TCP}]}]}}";
-    let (by_port, by_label) = (SERVICE.replace("8080", "mesh"), SERVICE.replace("app: a", "role: main"));
+    let by_port = SERVICE.replace("8080", "mesh");
+    let by_label = SERVICE.replace("app: a", "role: main");
     let cases: [(&[&str], &str); 4] = [
         (&[&by_port], "its pods are stopped"),
         (&[&by_port, &policy("app: a", "9000")], "the Service s names a port that neither"),

@@ -32,7 +32,8 @@ impl WantedSources {
         }
         let mut status = deployment.status_json().clone();
         let mut conditions = Conditions::of(&status, context.now, Some("lastUpdateTime"));
-        let (versions, generation) = (self.versions.to_string(), deployment.meta().generation);
+        let versions = self.versions.to_string();
+        let generation = deployment.meta().generation;
         let has_new_generation = status["observedGeneration"] != generation;
         if conditions.message(CONDITION) == versions && !has_new_generation {
             return false;

@@ -94,7 +94,8 @@ fn pods_name_plain_copies_in_every_place_but_for_pull_secrets() {
         volumes: [{name: v1, configMap: {name: m}}, {name: v2, secret: {secretName: s}}, \
             {name: v3, projected: {sources: [{configMap: {name: m}}, {secret: {name: s}}]}}]";
     let cluster = running(&[MAP, SECRET], GUARD, pod);
-    let (pod, template) = (cluster.column("Pod", "/spec"), cluster.column("ReplicaSet", "/spec/template"));
+    let pod = cluster.column("Pod", "/spec");
+    let template = cluster.column("ReplicaSet", "/spec/template");
     for kind in ["ConfigMap", "Secret"] {
         let [copy] = &copies(&cluster, kind)[..] else { panic!("{}", cluster.names(kind)) };
         let name = text(&copy["metadata"]["name"]);
@@ -208,7 +209,8 @@ fn a_deleted_config_map_leaves_its_copy_and_a_deleted_secret_does_not() {
 #[test]
 fn a_deleted_copy_comes_back_with_the_best_content_that_is_left() {
     let mut cluster = usual();
-    let (pod, copy) = (cluster.names("Pod"), format!("ConfigMap {}", cluster.column("Pod", MAP_OF_POD)));
+    let pod = cluster.names("Pod");
+    let copy = format!("ConfigMap {}", cluster.column("Pod", MAP_OF_POD));
     assert_eq!(content_of_pod(succeed(cluster.delete(&copy))), "one");
 
     fail(cluster.patch("ConfigMap m", "data: {k: two}")).delete(&copy);
@@ -280,7 +282,8 @@ fn a_revision_keeps_the_version_of_its_loaded_image() {
 #[test]
 fn a_change_of_a_source_releases_no_loaded_image() {
     let name = object_name("app:1");
-    let (first, second) = ("id: 'sha256:1', load: 1", "id: 'sha256:2', load: 2");
+    let first = "id: 'sha256:1', load: 1";
+    let second = "id: 'sha256:2', load: 2";
     let loaded = format!("kind: ClusterImage\nmetadata: {{name: {name}}}\nspec: {{image: 'app:1'}}");
     let pod = "containers: [{name: c, image: 'app:1', envFrom: [{configMapRef: {name: m}}]}]";
     let mut cluster = running(&[MAP, &loaded], GUARD, pod);

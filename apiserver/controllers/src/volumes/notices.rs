@@ -28,7 +28,9 @@ impl Notice {
     /// A notice of the severity `Warning`.
     #[must_use]
     pub fn warning(kind: Kind, meta: &ObjectMeta, reason: &'static str, message: String) -> Notice {
-        let (namespace, name, uid) = (meta.namespace.clone(), meta.name.clone(), meta.uid.clone());
+        let namespace = meta.namespace.clone();
+        let name = meta.name.clone();
+        let uid = meta.uid.clone();
         Notice { kind, namespace, name, uid, severity: "Warning", reason, message }
     }
 

@@ -44,7 +44,8 @@ impl Subject {
     pub fn of(object: SharedObject) -> Option<Subject> {
         sleep::settings_of(object.meta()).filter(|settings| settings.depth == Depth::Stop)?;
         let workload = StoredDocument::of(object).filter(|workload| !workload.is_terminating())?;
-        let (state, stored) = (Sleeping::of(workload.status_json())?.state, CannotWake::of(workload.status_json()));
+        let state = Sleeping::of(workload.status_json())?.state;
+        let stored = CannotWake::of(workload.status_json());
         (state.is_stopping() || stored.is_some()).then_some(Subject { workload, state, stored })
     }
 

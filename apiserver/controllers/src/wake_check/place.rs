@@ -110,7 +110,9 @@ impl Search<'_> {
     }
 
     fn misfit(&self, node: &Node, volumes: &[Volume]) -> Option<Misfit> {
-        let (spec, name, labels) = (self.pod.spec(), node.name(), &node.meta().labels);
+        let spec = self.pod.spec();
+        let name = node.name();
+        let labels = &node.meta().labels;
         // A pod that names its node passes no scheduler.
         let is_scheduled = self.pod.node_name().is_none();
         let taint = scheduling::untolerated(&node.spec().taints, &spec.tolerations).filter(|_| is_scheduled);

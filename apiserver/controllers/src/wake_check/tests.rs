@@ -57,8 +57,8 @@ fn assert_finds(fields: (&str, &str), others: &[&str], want: &str) {
 #[test]
 fn only_configuration_that_a_pod_needs_is_missed() {
     let others = [&*node("a", ""), "kind: ConfigMap\nmetadata: {name: m}\ndata: {k: v}"];
-    let (mount, secret) =
-        ("volumeMounts: [{name: v, mountPath: /v}],", "volumes: [{name: v, secret: {secretName: s}}],");
+    let mount = "volumeMounts: [{name: v, mountPath: /v}],";
+    let secret = "volumes: [{name: v, secret: {secretName: s}}],";
     let projected = "volumes: [{name: v, projected: {sources: [{configMap: {name: m, items: [{key: x, path: x}]}}]}}],";
     for (fields, want) in [
         (("", "envFrom: [{configMapRef: {name: x}}],"), "Config: the ConfigMap x does not exist"),
@@ -77,8 +77,8 @@ fn only_configuration_that_a_pod_needs_is_missed() {
 #[test]
 fn a_pod_needs_one_node_with_its_claims_and_images() {
     let [good, cordoned, full] = [node("a", ""), node("b", "unschedulable: true"), node("full", "")];
-    let (dead, tainted) =
-        (node("b", "").replace("True", "Unknown"), node("b", "taints: [{key: k, effect: NoSchedule}]"));
+    let dead = node("b", "").replace("True", "Unknown");
+    let tainted = node("b", "taints: [{key: k, effect: NoSchedule}]");
     let many_images = good.replace("images: [", &format!("images: [{}", "{names: [i]}, ".repeat(49)));
     let one = "volumes: [{name: v, persistentVolumeClaim: {claimName: data}}],";
     let two = one.replace(']', ", {name: w, persistentVolumeClaim: {claimName: wal}}]");

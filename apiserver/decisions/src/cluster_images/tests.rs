@@ -64,7 +64,8 @@ fn copies_follow_the_nodes() {
         ("ff", "/ab", "ab", "/ab", "False False"),
         ("fff", "bc/a", "", "bc", "True True"),
     ] {
-        let (states, case) = (states(nodes), format!("{nodes} {keepers}"));
+        let states = states(nodes);
+        let case = format!("{nodes} {keepers}");
         assert_eq!(next_keepers(&kept_by(keepers), &states), names(next), "{case}");
         let mut status = ClusterImageStatus { versions: vec![kept_by(keepers)], conditions: Vec::new() };
         settle(&mut status, &states, Time::default());
@@ -207,7 +208,8 @@ fn an_older_version_stays_while_an_object_names_its_load() {
 
 #[test]
 fn an_older_version_goes_ten_minutes_after_its_last_user() {
-    let (mut timers, images) = (ImageTimers::default(), [loaded("a b c")]);
+    let mut timers = ImageTimers::default();
+    let images = [loaded("a b c")];
     // The second, the versions that objects name, and the loads that go.
     for (second, named, due) in [
         (0, "b", &[][..]),

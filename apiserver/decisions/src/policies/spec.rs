@@ -30,7 +30,8 @@ pub(super) fn read(stored: SharedObject, group: &mut dyn FnMut(Query) -> u64) ->
     if policy.faults.iter().any(|fault| ["", "spec"].contains(&fault.path.as_str())) {
         return message;
     }
-    let (spec, namespace) = (&policy.value.spec, &stored.meta().namespace);
+    let spec = &policy.value.spec;
+    let namespace = &stored.meta().namespace;
     message.isolates_ingress = isolates(policy, &NetworkPolicyType::Ingress);
     message.isolates_egress = isolates(policy, &NetworkPolicyType::Egress);
     if !is_readable(policy, "spec.podSelector") || LabelSelector::from_message(&spec.pod_selector).is_err() {

@@ -46,7 +46,8 @@ impl End {
 
     /// A pod that has this address, or stands for one that will get an address like it.
     pub fn of_pod(view: &dyn ClusterView, pod: &Pod, address: Ipv4Addr) -> End {
-        let (labels, named_ports) = (pod.meta().labels.clone(), NamedPort::all_of(pod.spec()));
+        let labels = pod.meta().labels.clone();
+        let named_ports = NamedPort::all_of(pod.spec());
         End { labels, named_ports, ..End::in_namespace(view, pod.namespace(), address) }
     }
 

@@ -109,7 +109,8 @@ impl<'a> Pace<'a> {
     }
 
     fn budgets_of(&mut self, pod: &'a Pod) -> impl Iterator<Item = &mut Budget> {
-        let (view, namespace) = (self.view, pod.namespace());
+        let view = self.view;
+        let namespace = pod.namespace();
         let budgets = self.budgets.entry(namespace).or_insert_with(|| read_budgets(view, namespace));
         budgets.iter_mut().filter(move |budget| budget.scope.has(pod))
     }

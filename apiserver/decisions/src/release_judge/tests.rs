@@ -41,7 +41,8 @@ fn evidence<'a>(pod: &'a Pod, word: &str) -> Evidence<'a> {
 
 #[test]
 fn only_harm_that_begins_with_the_change_counts() {
-    let (pod, rules) = (ready_pod(), Rules { subject: "it", pause_s: 10, deadline_s: 120, has_predecessor: true });
+    let pod = ready_pod();
+    let rules = Rules { subject: "it", pause_s: 10, deadline_s: 120, has_predecessor: true };
     for (pods, second, want) in [
         ("", 0, "no proof"),
         ("a:passed", 9, "until 10"),
@@ -81,7 +82,8 @@ fn only_harm_that_begins_with_the_change_counts() {
 
 #[test]
 fn the_limit_is_rounded_down_to_at_least_one_pod() {
-    let (pod, view) = (ready_pod(), Objects::default());
+    let pod = ready_pod();
+    let view = Objects::default();
     for (pods, limit, first, want) in [
         (1, None, Seat::Free, 1),
         (7, None, Seat::Free, 1),

@@ -56,7 +56,8 @@ pub struct TrialSubject {
 impl TrialSubject {
     /// The present state of a workload.
     pub fn of_workload(kind: Kind, workload: &Object) -> TrialSubject {
-        let (meta, name) = (workload.meta(), format!("the pods of {kind} {}", workload.key()));
+        let meta = workload.meta();
+        let name = format!("the pods of {kind} {}", workload.key());
         TrialSubject { uid: meta.uid.clone(), resource_version: meta.resource_version.clone(), name }
     }
 }

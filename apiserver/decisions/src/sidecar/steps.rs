@@ -40,7 +40,8 @@ impl Share {
 
 /// The settings for the judge.
 pub fn rules(sidecar: &Sidecar) -> Rules {
-    let (rollout, status) = (&sidecar.spec.rollout, &sidecar.status);
+    let rollout = &sidecar.spec.rollout;
+    let status = &sidecar.status;
     Rules {
         subject: "the helper",
         pause_s: rollout.pause_seconds,

@@ -76,7 +76,8 @@ pub fn decide(request: &WakeRequest, node: &str, view: &dyn ClusterView) -> Wake
         };
         client.ends.is_empty() || client.ends.iter().any(passes)
     };
-    let (mut allowed, mut denied) = (Vec::new(), Vec::new());
+    let mut allowed = Vec::new();
+    let mut denied = Vec::new();
     for Stopping { workload, .. } in &asleep {
         let mut pods = users::pods_of(&workload.object, view);
         pods.retain(|pod| has_labels(pod, &service));

@@ -60,7 +60,8 @@ pub(super) fn read(reader: &mut Reader, namespace: &str) -> GuardOptions {
     let exempt = reader.guard("limit-allowlist", text::ranges).or(old_spelling).unwrap_or_default();
     let connections = reader.guard("limit-connections", number).filter(|limit| *limit > 0);
     let satisfy = reader.guard("satisfy", |text| checked(text, matches!(text, "all" | "any"), "all or any"));
-    let (basic, external) = (basic(reader, namespace), external(reader, namespace));
+    let basic = basic(reader, namespace);
+    let external = external(reader, namespace);
     let old_spelling = reader.guard("whitelist-source-range", allowed_ranges);
     let plain = Guards {
         allowed: reader.guard("allowlist-source-range", allowed_ranges).or(old_spelling).unwrap_or_default(),

@@ -117,7 +117,8 @@ impl<'a> Reader<'a> {
             let own = short.split_once('/').map(|(_, own)| own).filter(|own| !rest.contains_key(own));
             let own_value = own.and_then(|own| self.all.get(&full_name(own)));
             let is_repeated = !self.is_stored && own_value.is_some_and(|own| own.trim() == value);
-            let (shown, advice) = (quoted(&name), unknown::advice(&name));
+            let shown = quoted(&name);
+            let advice = unknown::advice(&name);
             match if is_repeated { Effect::Needless } else { unknown::effect(&name, value) } {
                 Effect::Usual => {}
                 Effect::HttpsOnly => self.found.is_https_only = true,

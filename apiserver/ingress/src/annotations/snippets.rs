@@ -198,7 +198,8 @@ fn location(test: &[&str]) -> Parsed<Path> {
 
 /// `None` for a location that changes nothing.
 fn reply(block: &[Directive]) -> Parsed<Option<Reply>> {
-    let (mut returned, mut is_denied) = (None, false);
+    let mut returned = None;
+    let mut is_denied = false;
     for directive in block {
         let words = directive.words();
         match words[..] {

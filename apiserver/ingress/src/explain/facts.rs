@@ -76,7 +76,8 @@ impl Steps {
             text.replace_range(end.., "…");
         }
         if self.list.len() < MAX_STEPS {
-            let (is_wrong, is_warning) = (verdict == Verdict::Wrong, verdict == Verdict::Warning);
+            let is_wrong = verdict == Verdict::Wrong;
+            let is_warning = verdict == Verdict::Warning;
             self.list.push(Step { name: name.to_owned(), text, is_wrong, is_warning });
         }
     }

@@ -115,7 +115,8 @@ pub(super) fn object(facts: &ExplanationFacts, source: &Source, steps: &mut Step
 
 /// Adds the step `address`. Returns the addresses, unless minipod does not serve the Gateway.
 fn check_gateway(facts: &ExplanationFacts, source: &Source, steps: &mut Steps) -> Option<Vec<String>> {
-    let (key, text) = (source.key(), source.to_string());
+    let key = source.key();
+    let text = source.to_string();
     let may_read = (facts.may_read)(Kind::Custom, &text);
     let Some(gateway) = facts.api_object(source).filter(|_| may_read || facts.table.notes.contains_key(&text)) else {
         let or = if may_read { "" } else { " of minipod's classes" };
@@ -173,7 +174,8 @@ fn listener_text(port: &Port, listener: &Listener) -> String {
         Mode::Terminate => "TLS, which the gateway ends,",
         Mode::Passthrough => "TLS, which the pods end,",
     };
-    let (name, host) = (&listener.name, route::host_text(&listener.host));
+    let name = &listener.name;
+    let host = route::host_text(&listener.host);
     format!("the listener {name} has {protocol} for {host} at port {}", port.number)
 }
 

@@ -189,7 +189,8 @@ impl Listener {
         let is_named =
             |kind: &ApiKind| named.is_empty() || named.iter().any(|it| find(&it.group, &it.kind) == Some(*kind));
         let unresolved = named.iter().find(|it| find(&it.group, &it.kind).is_none()).map(|wrong| {
-            let (kind, protocol) = (quoted(&wrong.kind), quoted(&spec.protocol));
+            let kind = quoted(&wrong.kind);
+            let protocol = quoted(&spec.protocol);
             Problem::new("InvalidRouteKinds", format!("the gateway serves no routes of the kind {kind} for {protocol}"))
         });
         let namespaces = Namespaces::read(&spec.allowed_routes.namespaces);

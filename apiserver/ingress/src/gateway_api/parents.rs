@@ -150,7 +150,8 @@ fn listeners_for<'a>(
             }
     });
     if found.is_empty() {
-        let (kind, namespace) = (route.kind.name(), &route.namespace);
+        let kind = route.kind.name();
+        let namespace = &route.namespace;
         let message = format!(
             "the listeners of the Gateway {key} take no {kind} of the namespace {namespace}: check their protocol and \
              their allowedRoutes"

@@ -30,7 +30,8 @@ pub(super) fn add<'a>(work: &mut Work<'a>, drafts: &mut Drafts<'a>) {
             let taken =
                 paths.entry(host).or_insert_with(|| draft.candidates.iter().map(|it| path_of(it.rule)).collect());
             for rule in rules.rules.iter().filter(|it| it.text.len() > 1 && taken.insert(path_of(it))) {
-                let (path, class) = (quoted(&rule.text), quoted(ingress.internal_class.as_deref().unwrap_or_default()));
+                let path = quoted(&rule.text);
+                let class = quoted(ingress.internal_class.as_deref().unwrap_or_default());
                 let message = format!(
                     "the path {path} is closed, because Ingress {} has it, and its class {class} does not exist: \
                      create the class, or delete that Ingress",

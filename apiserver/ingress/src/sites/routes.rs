@@ -66,7 +66,8 @@ pub(super) fn of_site(work: &mut Work<'_>, host: &str, drafts: &Drafts<'_>) -> V
     let Some(draft) = drafts.get(host) else { return Vec::new() };
     if let Some(closer) = draft.closed_by {
         for (ingress, _) in draft.members.iter().filter(|(ingress, _)| ingress.key != closer.key) {
-            let (place, other) = (describe_host(host), &closer.key);
+            let place = describe_host(host);
+            let other = &closer.key;
             let message =
                 format!("the gateway answers 503 for {place}, because it cannot hold a guard of Ingress {other}");
             work.note(ingress, Note::fatal(Stage::Guard, "HostClosed", message).at_host(host));
@@ -205,7 +206,8 @@ fn join_canary(work: &mut Work<'_>, host: &str, main: Candidate<'_>, canary: Can
 fn note_unused(work: &mut Work<'_>, host: &str, canary: Candidate<'_>, cause: &str) {
     let path = &canary.rule.path;
     if path.rank != Rank::DefaultBackend || !canary.ingress.has_rules {
-        let (path, place) = (quoted(path.identity().1), describe_host(host));
+        let path = quoted(path.identity().1);
+        let place = describe_host(host);
         let message = format!("the canary gets no requests for the path {path} of {place}, because {cause}");
         work.note(canary.ingress, Note::fatal(Stage::Route, CANARY_UNUSED, message).at_host(host));
     }

@@ -32,7 +32,8 @@ pub(super) fn add<'a>(work: &mut Work<'a>, drafts: &mut Drafts<'a>) {
     let aliases: HashSet<(&str, &str)> =
         served.flat_map(|it| it.aliases.keys().map(|name| (it.namespace.as_str(), name.as_str()))).collect();
     for wish in inputs.shared_hosts {
-        let (namespace, host) = (wish.gateway.namespace.as_str(), wish.host.as_str());
+        let namespace = wish.gateway.namespace.as_str();
+        let host = wish.host.as_str();
         let (reason, cause) = if inputs.records.owner(host) == Some(namespace) {
             // The wildcard of an Ingress keeps its names from the routes of other teams.
             let is_foreign = wish.route.split('/').next() != Some(namespace);

@@ -135,7 +135,8 @@ impl TableBuilder {
 
     /// Follows the records in the store, and the plan with the reasons why some hosts lack a record.
     pub fn set_hosts(&mut self, stored: HostRecords, plan: HostPlan) {
-        let (old, new) = (self.plan.verdicts(&self.records), plan.verdicts(&stored));
+        let old = self.plan.verdicts(&self.records);
+        let new = plan.verdicts(&stored);
         for (host, ..) in old.symmetric_difference(&new) {
             self.stale_members.extend(self.ties.get(Tie::Host((*host).to_owned())).cloned());
             self.has_stale_common = true;

@@ -158,10 +158,12 @@ impl TableBuilder {
     /// Removes the groups of the stale members, and of all members that are tied to them now. Returns the members of
     /// each new group. `old_sites` gets the sites of the removed groups.
     fn regroup(&mut self, old_sites: &mut BTreeSet<Arc<str>>) -> Vec<Vec<String>> {
-        let (mut seen_members, mut seen_ties) = (BTreeSet::new(), BTreeSet::new());
+        let mut seen_members = BTreeSet::new();
+        let mut seen_ties = BTreeSet::new();
         let mut groups = Vec::new();
         while let Some(first) = self.stale_members.pop_first() {
-            let (mut members, mut waiting) = (Vec::new(), vec![first]);
+            let mut members = Vec::new();
+            let mut waiting = vec![first];
             while let Some(key) = waiting.pop() {
                 if !seen_members.insert(key.clone()) {
                     continue;

@@ -66,7 +66,8 @@ fn set_author(old: Option<&ObjectDraft>, new: &mut ObjectDraft, context: &WriteC
 }
 
 fn has_same_work(old: &ObjectDraft, new: &ObjectDraft) -> bool {
-    let (mut before, after) = (old.content()["spec"].clone(), &new.content()["spec"]);
+    let mut before = old.content()["spec"].clone();
+    let after = &new.content()["spec"];
     if before.is_object() && after["suspend"] == true {
         before["suspend"] = true.into();
     }

@@ -108,7 +108,8 @@ fn only_a_new_backup_destination_is_verified_by_default() {
 
 #[test]
 fn clients_cannot_write_the_care_of_a_backup_destination() {
-    let (user, plain) = (User::default(), object(BackupDestination, ""));
+    let user = User::default();
+    let plain = object(BackupDestination, "");
     let [stored, other] = ["stored", "other"].map(|value| annotated(plain.clone(), CARE, value));
     for (old, sent, client, want) in [
         (None, &other, Some(&user), None),

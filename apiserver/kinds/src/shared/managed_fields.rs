@@ -83,7 +83,8 @@ pub(crate) fn remove_if_empty(meta: &mut ObjectMeta) {
 /// Whether two states of an object are equal apart from the timestamps in their records. Such a change is not worth a
 /// write.
 pub fn is_same_but_for_times(old: &Object, new: &Object) -> bool {
-    let (before, after) = (&old.meta().managed_fields_json, &new.meta().managed_fields_json);
+    let before = &old.meta().managed_fields_json;
+    let after = &new.meta().managed_fields_json;
     if before == after {
         return old == new;
     }

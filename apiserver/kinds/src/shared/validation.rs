@@ -67,7 +67,8 @@ fn validate_with(
 /// Checks a document by its schema, its immutable fields, and the rules of minipod-kube-schema.
 pub(crate) fn check_by_schema(rules: Rules, old: Option<&ObjectDraft>, new: &ObjectDraft) -> Result<(), RuleError> {
     let kind = kind_of(new.maybe_without_text())?;
-    let (old, new) = (old.map(|old| old.with_schema_defaults().to_json()), new.to_json());
+    let old = old.map(|old| old.with_schema_defaults().to_json());
+    let new = new.to_json();
     RuleError::unless_valid(rules::schema_problems(kind, old.as_ref(), &new))?;
     let mut problems = Vec::new();
     if let Some(old) = &old {

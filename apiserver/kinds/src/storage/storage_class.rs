@@ -38,6 +38,7 @@ impl Strategy for StorageClassStrategy {
 
 /// Whether a class displaces the built-in one, or is a further class of the built-in provisioner.
 fn takes_claims_of_directories(draft: &ObjectDraft) -> bool {
-    let (class, meta) = (draft.typed::<StorageClass>(), draft.meta());
+    let class = draft.typed::<StorageClass>();
+    let meta = draft.meta();
     class.displaces_built_in(meta) || (meta.name != claims::CLASS && class.provisioner == claims::PROVISIONER)
 }

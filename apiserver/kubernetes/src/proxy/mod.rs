@@ -35,7 +35,8 @@ impl KubernetesApi {
             [scheme @ ("" | "http" | "https"), name, port] => (scheme, name, port),
             _ => return Err(Failure::found("name", &call.name, "NAME, NAME:PORT, http:NAME:PORT or https:NAME:PORT")),
         };
-        let (kind, user) = (call.kind().unwrap_or(Kind::Pod), user(&request)?);
+        let kind = call.kind().unwrap_or(Kind::Pod);
+        let user = user(&request)?;
         let key = keys::object_key(kind, &call.namespace, name)?;
         let options = serde_json::json!({"apiVersion": "v1", "kind": format!("{kind}ProxyOptions"), "path": call.rest});
         let connect =
@@ -94,7 +95,9 @@ impl KubernetesApi {
     pub(super) fn aggregated_server_of(&self, request: &Request) -> Option<AggregatedServer> {
         let path = request.uri().path();
         let mut parts = path.strip_prefix("/openapi/v3").unwrap_or(path).strip_prefix("/apis/")?.splitn(3, '/');
-        let (group, version, rest) = (parts.next()?, parts.next()?, parts.next().unwrap_or_default());
+        let group = parts.next()?;
+        let version = parts.next()?;
+        let rest = parts.next().unwrap_or_default();
         // Every user may read paths that are no call. So of these, only the discovery may reach the server.
         let is_checked =
             request.extensions().get::<Call>().is_some() || (rest.is_empty() && request.method() == Method::GET);

@@ -50,10 +50,12 @@ enum Channel {
 
 impl KubernetesApi {
     pub(crate) async fn exec(&self, call: &Call, mut request: Request) -> Result<Answer, Failure> {
-        let (user, upgrade) = (crate::user(&request)?, Upgrade::accept(&mut request, &IN_WEBSOCKET, V4)?);
+        let user = crate::user(&request)?;
+        let upgrade = Upgrade::accept(&mut request, &IN_WEBSOCKET, V4)?;
         let [stdin, stdout, stderr, tty] = ["stdin", "stdout", "stderr", "tty"].map(|name| call.query.is_on(name));
-        let (namespace, pod, container) =
-            (call.namespace.clone(), call.name.clone(), call.query.text("container").into());
+        let namespace = call.namespace.clone();
+        let pod = call.name.clone();
+        let container = call.query.text("container").into();
         let (to_node, input) = to_node();
         let outputs = Outputs { stdout, stderr, tty };
         let output = if call.subresource == "exec" {
@@ -144,7 +146,8 @@ impl Program {
 
     async fn over_spdy(self, link: Link) {
         let Program { channels, mut output, is_attached, mut input } = self;
-        let (outgoing, mut reader) = (link.outgoing.clone(), SpdyReader::new(link));
+        let outgoing = link.outgoing.clone();
+        let mut reader = SpdyReader::new(link);
         let Ok(Some(streams)) = tokio::time::timeout(OPEN_TIMEOUT, open_streams(&mut reader, &channels)).await else {
             return;
         };

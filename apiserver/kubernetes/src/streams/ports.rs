@@ -35,7 +35,8 @@ const INPUT_BYTES: usize = 32 << 10;
 
 impl KubernetesApi {
     pub(crate) fn port_forward(self: Arc<Self>, call: Call, mut request: Request) -> Result<Answer, Failure> {
-        let (user, upgrade) = (user(&request)?, Upgrade::accept(&mut request, &IN_WEBSOCKET, IN_SPDY)?);
+        let user = user(&request)?;
+        let upgrade = Upgrade::accept(&mut request, &IN_WEBSOCKET, IN_SPDY)?;
         let ports = call.query.all("ports").flat_map(|ports| ports.split(','));
         let ports = ports.map(|port| port.parse().map_err(|_| Failure::found("ports", port, "a number up to 65535")));
         let ports: Vec<u16> = ports.collect::<Result<_, _>>()?;
@@ -61,7 +62,8 @@ struct Pod {
 
 impl Pod {
     async fn over_channels(self, ports: Vec<u16>, Link { mut incoming, outgoing }: Link) {
-        let (mut connections, mut inputs) = (JoinSet::new(), Vec::new());
+        let mut connections = JoinSet::new();
+        let mut inputs = Vec::new();
         for (number, port) in (0_u8..).step_by(2).zip(ports) {
             let ((to_node, input), pod, outgoing) = (to_node(), self.clone(), outgoing.clone());
             inputs.push(to_node);
@@ -91,7 +93,8 @@ impl Pod {
     }
 
     async fn over_spdy(self, link: Link) {
-        let (outgoing, mut reader) = (link.outgoing.clone(), SpdyReader::new(link));
+        let outgoing = link.outgoing.clone();
+        let mut reader = SpdyReader::new(link);
         let mut connections = JoinSet::new();
         // The client opens the error stream first. Its id is kept here, under its header `requestid`, until the data
         // stream with the same `requestid` opens.

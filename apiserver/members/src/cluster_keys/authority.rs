@@ -165,7 +165,8 @@ mod tests {
 
     #[test]
     fn the_first_server_makes_the_ca_and_the_others_get_it() {
-        let (one, two) = (Some([1; 32]), Some([2; 32]));
+        let one = Some([1; 32]);
+        let two = Some([2; 32]);
         for (own, stored, step) in [
             (None, None, Step::Create),
             (one, None, Step::Publish),

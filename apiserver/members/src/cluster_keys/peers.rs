@@ -77,7 +77,8 @@ impl Keeper {
     /// The shared files of all other servers that answer.
     pub(super) async fn files_of_peers(&self) -> Vec<SharedFiles> {
         let calls = self.peers().into_iter().map(|peer| async move {
-            let (server, request) = (&peer.seen.relay, peer.request());
+            let server = &peer.seen.relay;
+            let request = peer.request();
             let files = self.call(server, |channel| async { KeyPeersClient::new(channel).shared_files(request).await });
             files.await.inspect_err(|status| tracing::debug!(server, %status, "this API server has sent no keys")).ok()
         });
@@ -111,7 +112,8 @@ impl Keeper {
                 continue;
             };
             if self.writes_summaries(&peer).await {
-                let (relay, why) = (&peer.seen.relay, status.message());
+                let relay = &peer.seen.relay;
+                let why = status.message();
                 return Err(ApiError::Precondition(format!(
                     "an API server runs, and is not reached at {relay} ({why}): correct its --advertise, give it the cluster's keys, or stop it"
                 )));

@@ -110,7 +110,8 @@ impl Keeper {
         time_limit: Duration,
         is_reached: impl Fn(KeyStateResponse) -> bool,
     ) -> Vec<String> {
-        let (begun, mut late) = (Instant::now(), Vec::new());
+        let begun = Instant::now();
+        let mut late = Vec::new();
         for peer in peers {
             while !self.state_of(peer).await.is_ok_and(&is_reached) {
                 if begun.elapsed() > time_limit {

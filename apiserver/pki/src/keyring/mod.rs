@@ -80,7 +80,8 @@ impl Key {
     /// # Errors
     /// When the system has no randomness.
     pub fn encrypt(&self, store_key: &[u8], plain: &[u8]) -> Result<Vec<u8>, KeyError> {
-        let (nonce, mut body) = (random::<NONCE_LEN>()?, plain.to_vec());
+        let nonce = random::<NONCE_LEN>()?;
+        let mut body = plain.to_vec();
         let unique = Nonce::assume_unique_for_key(nonce);
         // This cannot fail in practice: the crate `ring` refuses only keys of a wrong length, and values of 64 GiB.
         let sealed =
@@ -92,7 +93,8 @@ impl Key {
     /// Decrypts a value; `None` if it is plain, damaged, or was encrypted with another key or `store_key`.
     pub fn decrypt(&self, store_key: &[u8], value: &[u8]) -> Option<Vec<u8>> {
         let (nonce, body) = value.strip_prefix(&MAGIC)?.strip_prefix(&self.id.to_be_bytes())?.split_first_chunk()?;
-        let (nonce, mut body) = (Nonce::assume_unique_for_key(*nonce), body.to_vec());
+        let nonce = Nonce::assume_unique_for_key(*nonce);
+        let mut body = body.to_vec();
         let length = self.cipher()?.open_in_place(nonce, Aad::from(store_key), &mut body).ok()?.len();
         body.truncate(length);
         Some(body)

@@ -77,7 +77,8 @@ fn choose<'a>(subject: &ProblemObject, case: &'a Case, look: &mut Look) -> Vec<C
         let findings = case.findings.iter().filter(|finding| finding.relation == relation);
         findings.filter(|found| has_lasted(found, look) && !may_start(found, case, look)).collect::<Vec<_>>()
     };
-    let (cause, refusal) = (lasting(Relation::Cause).pop(), lasting(Relation::Refusal).pop());
+    let cause = lasting(Relation::Cause).pop();
+    let refusal = lasting(Relation::Refusal).pop();
     let effects = if case.is_explained { Vec::new() } else { lasting(Relation::Effect) };
     let of_pods = due_pods(subject, case, look);
     // An effect that has begun first stays, so that its trouble sends no second alarm. Its cause names the pod's state.
@@ -92,7 +93,8 @@ fn choose<'a>(subject: &ProblemObject, case: &'a Case, look: &mut Look) -> Vec<C
 
 /// The pods whose symptoms have lasted, by kind.
 fn due_pods<'a>(subject: &ProblemObject, case: &'a Case, look: &mut Look) -> Vec<Candidate<'a>> {
-    let (mut candidates, mut counted) = (Vec::new(), BTreeSet::new());
+    let mut candidates = Vec::new();
+    let mut counted = BTreeSet::new();
     let is_crashing = look.has_begun(&id_of(subject, ProblemKind::PodCrashing));
     for kind in OF_PODS.into_iter().filter(|kind| !is_crashing || *kind != ProblemKind::PodOutOfMemory) {
         let has_begun = look.has_begun(&id_of(subject, kind));

@@ -92,7 +92,8 @@ fn collect_pods<'a>(
 ) -> BTreeMap<ProblemObject, Case<'a>> {
     let mut cases: BTreeMap<ProblemObject, Case> = BTreeMap::new();
     let mut tops: BTreeMap<&ProblemObject, ProblemObject> = BTreeMap::new();
-    let (mut unseen, mut unseen_since_ms) = (Toll::default(), None::<i64>);
+    let mut unseen = Toll::default();
+    let mut unseen_since_ms = None::<i64>;
     for (key, pod) in &suspects.pods {
         let top = &*tops.entry(&pod.owner).or_insert_with(|| top_of(&pod.owner, look.view));
         let ready_since_ms = if pod.node.is_empty() { Some(i64::MIN) } else { nodes.ready_since_ms(&pod.node) };
@@ -226,7 +227,8 @@ impl<'a> Case<'a> {
 
     /// Marks the pods that have waited for some time, and will not start by themselves.
     fn find_blocked(&mut self, look: &mut Look) {
-        let (mut read, mut is_blocked) = (0, false);
+        let mut read = 0;
+        let mut is_blocked = false;
         for found in self.symptoms.iter_mut().filter(|found| found.symptom.fits(ProblemKind::PodNotStarting)) {
             let Symptom::Waits(wait) = found.symptom else { continue };
             if !look.has_come_ms(wait.since_ms.saturating_add(look.patience.ms(BLOCKED_S))) {
@@ -244,7 +246,9 @@ impl<'a> Case<'a> {
 
     /// Sets aside the pods that wait only because of a node or a lost claim.
     fn excuse_waits(&mut self, subject: &ProblemObject, nodes: &mut SuspectNodes, look: &mut Look) {
-        let (mut read, mut obstacle, has_closed_node) = (0, None, nodes.has_closed());
+        let mut read = 0;
+        let mut obstacle = None;
+        let has_closed_node = nodes.has_closed();
         for waiting in std::mem::take(&mut self.symptoms) {
             let kinds = [ProblemKind::PodUnschedulable, ProblemKind::PodNotStarting];
             // The first message about a node must name the pods that wait for it, however young they are.

@@ -44,8 +44,8 @@ pub(super) fn find(look: &mut Look, nodes: &[&Node]) {
         let Some(warnings) = &node.status().warnings else { continue };
         let Some(end) = warnings.login_end else { continue };
         let cause = format!("the agent has not renewed the node's login, which is valid until {end}");
-        let (object, command) =
-            (ProblemObject::of(Kind::Node, node.meta()), "journalctl -u minipod-nodeagent".to_owned());
+        let object = ProblemObject::of(Kind::Node, node.meta());
+        let command = "journalctl -u minipod-nodeagent".to_owned();
         // An agent with a wrong clock misjudges its login. An agent reports a login of 30 days when 7.5 days are left.
         let is_part_of_other = warnings.clock.is_some() || is_lost(look.view, node.name());
         let since = end.plus_seconds(-15 * DAY_S / 2);

@@ -46,7 +46,8 @@ impl<'a> Protection<'a> {
 pub(super) fn find(look: &mut Look, claims: &[&Claim], protection: &Protection) {
     // A deleted claim stays while it has pods, and these wait if it is Lost.
     for claim in claims.iter().filter(|claim| claim.is_lost() || claim.meta().deletion_timestamp.is_none()) {
-        let (data, plans) = (claim.data(), protection.plans_of(claim));
+        let data = claim.data();
+        let plans = protection.plans_of(claim);
         let change = protection.changes.get(&claim.key()).copied();
         let is_changing = change == Some(None);
         if claim.is_lost() {
@@ -160,8 +161,8 @@ fn find_old_standby(look: &mut Look, claim: &Claim, data: &DataRecord, change: O
     let (state, since) = match &data.standby {
         Some(_) if data.standby_idle => return,
         Some(copy) => {
-            let (time, old_ms) =
-                (Time::from_unix_ms(copy.time_ms()), copy.time_ms().saturating_add(policy.old_after_ms()));
+            let time = Time::from_unix_ms(copy.time_ms());
+            let old_ms = copy.time_ms().saturating_add(policy.old_after_ms());
             if look.timers.is_ahead(copy.time_ms()) {
                 (format!("has the time {time}, in the future"), None)
             } else if look.has_come_ms(old_ms) {

@@ -27,7 +27,8 @@ pub(super) fn find(
     let used =
         LazyCell::new(|| BTreeSet::from_iter(claims.iter().filter_map(|claim| Some(claim.data().backup?.destination))));
     for destination in all {
-        let (name, care) = (&destination.metadata.name, destination.care());
+        let name = &destination.metadata.name;
+        let care = destination.care();
         for (namespace, damage) in &care.damage {
             let object = ProblemObject { kind: "Backups".to_owned(), namespace: namespace.clone(), name: name.clone() };
             let command = backup_command(&["list", "--from", name], namespace);

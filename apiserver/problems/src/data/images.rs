@@ -9,7 +9,8 @@ use crate::{Problem, ProblemKind, ProblemObject, look::Look, nodes::is_lost, pro
 pub(super) fn find(look: &mut Look, nodes: &[&Node]) {
     let view = look.view;
     for image in view.list(Kind::ClusterImage, "").iter().filter_map(|object| ClusterImage::read(object)) {
-        let (name, object) = (&image.spec.image, ProblemObject::of(Kind::ClusterImage, &image.metadata));
+        let name = &image.spec.image;
+        let object = ProblemObject::of(Kind::ClusterImage, &image.metadata);
         let command = minictl(&["image", "list"], "");
         if let Some(lack) = image.lacks(AVAILABLE) {
             // The removal of the name would also end a current version that is whole.

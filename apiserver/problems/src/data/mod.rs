@@ -53,7 +53,8 @@ pub(crate) fn follows(kind: Kind) -> bool {
 /// Applies these rules.
 pub(crate) fn find(look: &mut Look) {
     let view = look.view;
-    let (nodes, claims) = (view.list(Kind::Node, ""), view.list(Kind::PersistentVolumeClaim, ""));
+    let nodes = view.list(Kind::Node, "");
+    let claims = view.list(Kind::PersistentVolumeClaim, "");
     let nodes = Vec::from_iter(nodes.iter().filter_map(|object| object.as_node()));
     let claims = Vec::from_iter(claims.iter().filter_map(|object| object.as_claim()));
     let plans = PLAN_KINDS.into_iter().flat_map(|kind| view.list(kind, ""));

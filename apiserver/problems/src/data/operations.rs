@@ -37,7 +37,8 @@ impl Operation {
 }
 
 pub(super) fn find(look: &mut Look) -> ClaimChanges {
-    let (moves, restores) = (look.view.list(Kind::VolumeMove, ""), look.view.list(Kind::VolumeRestore, ""));
+    let moves = look.view.list(Kind::VolumeMove, "");
+    let restores = look.view.list(Kind::VolumeRestore, "");
     let moves = moves.iter().filter_map(|object| VolumeMove::read(object)).map(of_move);
     let restores = restores.iter().filter_map(|object| VolumeRestore::read(object)).map(of_restore);
     let operations = Vec::from_iter(moves.chain(restores));
@@ -82,7 +83,8 @@ fn of_move(VolumeMove { metadata, spec, mut status }: VolumeMove) -> Operation {
 
 fn of_restore(VolumeRestore { metadata, spec, mut status }: VolumeRestore) -> Operation {
     status.claims.splice(..0, spec.claims.into_iter().map(|claim| claim.name));
-    let (failed, stuck) = (ProblemKind::RestoreFailed, ProblemKind::RestoreStuck);
+    let failed = ProblemKind::RestoreFailed;
+    let stuck = ProblemKind::RestoreStuck;
     Operation { kind: Kind::VolumeRestore, noun: "restore", failed, stuck, metadata, status }
 }
 

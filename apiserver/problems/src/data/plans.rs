@@ -97,7 +97,8 @@ fn find_suspension(look: &mut Look, plan: &BackupPlan) {
 
 /// The claims that the cluster still lacks after the restore of its store.
 fn find_missing_claims(look: &mut Look, plan: &BackupPlan) {
-    let (status, destination) = (&plan.status, &plan.spec.destination);
+    let status = &plan.status;
+    let destination = &plan.spec.destination;
     let unknown = status.unknown_claims.iter().filter(|key| look.view.get(Kind::PersistentVolumeClaim, key).is_none());
     let unknown = Vec::from_iter(unknown.filter_map(|key| key.split_once('/')));
     let (cause, command) = match unknown.first() {

@@ -18,7 +18,8 @@ const LAST_LIST_MS: i64 = 7_200_000;
 /// The bodies that a target gets while the lists follow each other. Each list has its time.
 fn messages(lists: &[(i64, ProblemReport)], format: AlarmFormat) -> Vec<String> {
     let moment = |ms: i64| Moment { running: Duration::from_millis(ms.unsigned_abs()), wall: Time::from_unix_ms(ms) };
-    let (mut target, mut bodies) = (AlarmTarget::default(), Vec::new());
+    let mut target = AlarmTarget::default();
+    let mut bodies = Vec::new();
     target.spec.format = format;
     let mut courier = Courier::new("server", "server", Duration::ZERO, &target, moment(0));
     for (index, (start_ms, list)) in lists.iter().enumerate() {
@@ -26,7 +27,8 @@ fn messages(lists: &[(i64, ProblemReport)], format: AlarmFormat) -> Vec<String> 
         let undecided = &Vec::from_iter(list.undecided.iter().map(ProblemId::to_string));
         let found = FoundList { problems, undecided, is_certain: list.is_settled, in_namespace: |_, _| None };
         let findings = &Findings::new(&target, found);
-        let (mut now_ms, end_ms) = (*start_ms, lists.get(index + 1).map_or(start_ms + LAST_LIST_MS, |next| next.0));
+        let mut now_ms = *start_ms;
+        let end_ms = lists.get(index + 1).map_or(start_ms + LAST_LIST_MS, |next| next.0);
         while now_ms <= end_ms {
             let now = moment(now_ms);
             match courier.next(&CourierSight {
@@ -59,13 +61,15 @@ fn messages(lists: &[(i64, ProblemReport)], format: AlarmFormat) -> Vec<String> 
 pub(crate) fn kinds_told(lists: &[(i64, ProblemReport)]) -> BTreeSet<ProblemKind> {
     let [webhook, ntfy, slack] =
         [AlarmFormat::Alertmanager, AlarmFormat::Ntfy, AlarmFormat::Slack].map(|format| messages(lists, format));
-    let (mut open, mut told) = (BTreeSet::new(), BTreeSet::new());
+    let mut open = BTreeSet::new();
+    let mut told = BTreeSet::new();
     for (index, body) in webhook.iter().enumerate() {
         let body: Json = serde_json::from_str(body).expect("JSON");
         for alert in body["alerts"].as_array().expect("alerts") {
             let text = |pointer| alert.pointer(pointer).and_then(Json::as_str).expect(pointer);
             let kind = ProblemKind::from_name(text("/labels/alertname")).expect("a kind");
-            let (cause, id) = (text("/annotations/description"), text("/fingerprint").to_owned());
+            let cause = text("/annotations/description");
+            let id = text("/fingerprint").to_owned();
             if text("/status") == "resolved" {
                 told.extend(open.remove(&id).then_some(kind));
             } else if open.insert(id) {

@@ -23,7 +23,8 @@ const STORIES: [&str; 3] = [
 
 /// Plays each paragraph with a new cluster, and `last_line` after it. Returns the kinds that were listed.
 fn play(stories: &str, last_line: &str) -> BTreeSet<ProblemKind> {
-    let (mut kinds, mut failed) = (BTreeSet::new(), Vec::new());
+    let mut kinds = BTreeSet::new();
+    let mut failed = Vec::new();
     for text in stories.split("\n\n") {
         let mut story = Story::new();
         let mut lines = text.lines().filter(|line| !line.starts_with('#')).chain([last_line]).enumerate();

@@ -225,7 +225,8 @@ impl Story {
     }
 
     fn put(&mut self, kind: Kind, name: &str, patch: Json) {
-        let (key, now) = (key_of(kind, name), self.now());
+        let key = key_of(kind, name);
+        let now = self.now();
         let json = self.json.entry(key.clone()).or_insert_with(|| {
             let (namespace, name) = key.1.split_once('/').unwrap_or(("", &key.1));
             let uid = format!("{kind}-{name}-{now}");

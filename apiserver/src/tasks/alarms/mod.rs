@@ -37,7 +37,9 @@ impl AlarmsTask {
         let follower = cache.follow(|kind, _| kind == Kind::AlarmTarget);
         // A cache that still shows the past has targets that were deleted since.
         cache.passed(0).await;
-        let (changed, mut started, mut workers) = (watch::Sender::new(()), HashSet::new(), JoinSet::new());
+        let changed = watch::Sender::new(());
+        let mut started = HashSet::new();
+        let mut workers = JoinSet::new();
         loop {
             follower.next().await;
             while workers.try_join_next().is_some() {}

@@ -52,7 +52,9 @@ impl TargetView {
         let found = self.list.as_mut().and_then(|list| list.borrow_and_update().clone());
         if found.as_ref().map(Arc::as_ptr) != self.found.as_ref().map(Arc::as_ptr) {
             self.findings = found.as_ref().map_or_else(Findings::default, |found| {
-                let (problems, undecided, is_certain) = (&found.problems[..], &found.undecided[..], found.is_certain());
+                let problems = &found.problems[..];
+                let undecided = &found.undecided[..];
+                let is_certain = found.is_certain();
                 Findings::new(&self.target, FoundList { problems, undecided, is_certain, in_namespace })
             });
             self.found = found;
@@ -74,11 +76,14 @@ impl TargetView {
 /// Serves the target with this name and uid until it is gone. `targets` tells of changes of any target.
 pub(super) async fn run(task: Arc<AlarmsTask>, name: String, uid: String, mut targets: watch::Receiver<()>) {
     let AlarmsTask { registry, identity, grace, .. } = &*task;
-    let (cache, started) = (&registry.cache, Instant::now());
+    let cache = &registry.cache;
+    let started = Instant::now();
     let now = || Moment { running: started.elapsed(), wall: Time::from_unix(registry.now().seconds, 0) };
     // The address of the plain port is loopback on every server.
     let address = if identity.secure.is_empty() { &identity.address } else { &identity.secure };
-    let (mut view, mut kept_courier, mut logged) = (TargetView::default(), None, String::new());
+    let mut view = TargetView::default();
+    let mut kept_courier = None;
+    let mut logged = String::new();
     let mut outage = OutageFile::read(&task.dir, &uid).await;
     while let Some(entry) = cache.get(Kind::AlarmTarget, &name).filter(|entry| entry.object.meta().uid == uid) {
         if entry.revision != view.revision && view.set_target(&task, &entry.object, entry.revision).is_none() {

@@ -25,7 +25,8 @@ impl DirectoryController {
         for (id, path) in paths {
             let seen = by_uid.get(split_copy_id(&id).0).and_then(|entry| entry.object.as_claim());
             let Some(seen) = seen.filter(|seen| with_newer_copy(seen, node, &id, &path).is_some()) else { continue };
-            let (key, mut is_written) = (seen.key(), false);
+            let key = seen.key();
+            let mut is_written = false;
             let written = registry.modify_without_admission(CLAIM, &key, |stored| {
                 let next = stored.as_claim().and_then(|claim| with_newer_copy(claim, node, &id, &path));
                 is_written = next.is_some();

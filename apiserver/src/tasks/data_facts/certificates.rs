@@ -50,7 +50,8 @@ impl SecretReader {
     pub fn of_gateway(&mut self, table: &GatewayTable, cache: &Cache, now: Time) -> Vec<CertificateFacts> {
         let mut before = std::mem::take(&mut self.known);
         let of_sites = table.uncertified_hosts.iter().map(|(host, ingresses)| {
-            let (secret, ingresses) = (cluster_secret(host), ingresses.iter().cloned().collect());
+            let secret = cluster_secret(host);
+            let ingresses = ingresses.iter().cloned().collect();
             (secret.clone(), CertificateRole::OfSite { secret, host: host.clone(), ingresses })
         });
         let served = table.rows.keys().filter_map(|key| key.strip_prefix(ROW_PREFIX));

@@ -42,7 +42,8 @@ mod tests {
 
     #[test]
     fn only_a_member_that_is_silent_or_cut_off_is_away() {
-        let (leader, not_asked) = (|| member(1, "a", Some(1), ""), || member(2, "b", None, ""));
+        let leader = || member(1, "a", Some(1), "");
+        let not_asked = || member(2, "b", None, "");
         for (report, want) in [
             (vec![leader(), member(2, "b", Some(1), "")], ""),
             (vec![leader(), not_asked(), member(3, "c", None, OLDER)], ""),

@@ -51,9 +51,11 @@ impl DataFactsTask {
     }
 
     async fn follow_servers(&self, pause: Duration) {
-        let (cache, own) = (&self.registry.cache, self.sessions.identity());
+        let cache = &self.registry.cache;
+        let own = self.sessions.identity();
         loop {
-            let (now, others) = (self.registry.now(), others_running(own, cache));
+            let now = self.registry.now();
+            let others = others_running(own, cache);
             let unreachable = |before: &Option<_>| DatedFailure::after(Option::as_ref(before), cache.trouble(), now);
             self.update(|facts| &mut facts.store.unreachable, unreachable);
             self.update(
@@ -67,13 +69,15 @@ impl DataFactsTask {
     async fn follow_store(&self, pause: Duration) {
         loop {
             sleep(pause).await;
-            let (cache, own) = (&self.registry.cache, self.sessions.identity());
+            let cache = &self.registry.cache;
+            let own = self.sessions.identity();
             // Each member of an embedded store is an API server, and one that can write its summary works.
             let count = self.members.own_count().await;
             let is_complete = cache.trouble().is_none() && count == Some(others_running(own, cache).len() + 1);
             // The feed's state says that no member answers.
             let report = if is_complete { Vec::new() } else { self.members.report().await.unwrap_or_default() };
-            let (statuses, now) = (self.members.statuses().await, self.registry.now());
+            let statuses = self.members.statuses().await;
+            let now = self.registry.now();
             let statuses = statuses.iter().filter_map(|(_, status)| status.as_ref().ok());
             let used_percent =
                 statuses.map(|status| (status.used_bytes * 100).checked_div(status.quota_bytes).unwrap_or(0));

@@ -157,7 +157,8 @@ impl GatewayApi {
         writes: &mut Vec<GatewayWrite>,
     ) -> Option<GatewayApiStatus> {
         let Known { entry, object } = known;
-        let (meta, status) = (entry.object.meta(), &object.status);
+        let meta = entry.object.meta();
+        let status = &object.status;
         let key = key_for(&object.source);
         let kinds = [Kind::Service, Kind::EndpointSlice];
         let parts = kinds.map(|kind| cache.get(kind, &key));

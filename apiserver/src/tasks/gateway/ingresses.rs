@@ -56,7 +56,8 @@ impl Ingresses {
         let Some(entry) = entry else { return builder.set_ingress(key, None) };
         let old = old.filter(|old| old.entry.outline.uid == entry.outline.uid);
         // Not `entry.typed()`: the entry stays in `all`, and would keep the parsed content in memory.
-        let (meta, content) = (entry.object.meta(), ParsedContent::<minipod_api_types::Ingress>::of(&entry.object));
+        let meta = entry.object.meta();
+        let content = ParsedContent::<minipod_api_types::Ingress>::of(&entry.object);
         let class = content.value.spec.class(meta).map(str::to_owned);
         let is_ours = self.classes.serves(class.as_deref());
         let mut status = IngressStatusRecord::read(&entry, &content.value, old.as_ref().map(|old| &old.status));

@@ -79,8 +79,10 @@ impl Nodes {
             let object = entry.object.peek();
             Some(Facts::of(object.as_node()?, self.choice.selects(&object.meta().labels)))
         });
-        let (absent, old) = (Facts::default(), self.all.remove(name));
-        let (before, after) = (old.as_ref().unwrap_or(&absent), new.as_ref().unwrap_or(&absent));
+        let absent = Facts::default();
+        let old = self.all.remove(name);
+        let before = old.as_ref().unwrap_or(&absent);
+        let after = new.as_ref().unwrap_or(&absent);
         let change =
             NodeChange { has_new_addresses: before.addresses != after.addresses, has_new_gateway: before != after };
         self.all.extend(new.map(|new| (name.to_owned(), new)));

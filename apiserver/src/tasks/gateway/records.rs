@@ -82,7 +82,8 @@ impl StoredHosts {
         }
         // The write chain would record an owner for each host. That would double the size, and make an administrator's
         // server-side apply conflict.
-        let (key, version) = (format!("{NAMESPACE}/{HOSTS}"), self.revision.to_string());
+        let key = format!("{NAMESPACE}/{HOSTS}");
+        let version = self.revision.to_string();
         let mut is_current = false;
         let written = chain.registry.modify_without_admission(Kind::ConfigMap, &key, |stored| {
             is_current = stored.meta().resource_version == version;

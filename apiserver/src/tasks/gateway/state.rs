@@ -250,7 +250,8 @@ impl GatewayState {
     /// Brings the stale results up to date. Returns the time that this took, without the waits for the store.
     pub async fn round(&mut self, chain: &WriteChain, outputs: &GatewayOutputs) -> Duration {
         let cache = &*chain.registry.cache;
-        let (mut start, timers) = (Instant::now(), Timers::now());
+        let mut start = Instant::now();
+        let timers = Timers::now();
         let now_s = timers.now_ms / 1_000;
         if self.certificates_due.take_if(|due| *due <= start).is_some() {
             self.builder.mark_all_stale();
@@ -289,7 +290,8 @@ impl GatewayState {
         let rival = |port| records::rival(&chain.registry.cache, &self.network.nodes, port);
         self.ports = GatewayPorts::decide(&self.stored.ports, plan.has_routes(), rival);
 
-        let (start, revision) = (Instant::now(), self.stored.revision);
+        let start = Instant::now();
+        let revision = self.stored.revision;
         let is_stored = |stored: &StoredHosts| stored.records == plan.records && stored.ports == self.ports.held;
         if !is_stored(&self.stored) && self.next_write.is_none_or(|next| start >= next) {
             match self.stored.replace(chain, &plan.records, &self.ports.held).await {
@@ -332,7 +334,8 @@ impl GatewayState {
         let registry = &chain.registry;
         let stale = std::mem::take(&mut self.stale);
         if stale.places {
-            let (ports, recorded_ports) = (self.ports.clone(), self.stored.ports.clone());
+            let ports = self.ports.clone();
+            let recorded_ports = self.stored.ports.clone();
             self.builder.set_places(GatewayPlaces { ports, recorded_ports, nodes: self.nodes.chosen() });
             let moving = exposure::pool(&*registry.cache).gateway;
             self.addresses = moving.map_or_else(|| self.nodes.listed(), |moving| vec![moving.to_string()]);

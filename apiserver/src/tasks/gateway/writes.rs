@@ -145,7 +145,8 @@ pub(super) async fn create_class(chain: &WriteChain) {
 }
 
 async fn write_class(chain: &WriteChain) -> Result<(), ApiError> {
-    let (kind, api_version) = (ApiKind::GatewayClass, format!("{GROUP}/v1"));
+    let kind = ApiKind::GatewayClass;
+    let api_version = format!("{GROUP}/v1");
     let served = chain.extensions.custom_version(&api_version, kind.plural()).await?;
     let Some(served) = served.filter(|served| chain.extensions.check_open(served).is_ok()) else { return Ok(()) };
     let collection = Source::new(kind, "", "").stored_key();

@@ -169,7 +169,8 @@ impl Keeper {
         }
 
         let writes = plan.writes.into_iter().take(WRITES_AT_ONCE).map(|(site, own, step)| {
-            let (chain, inputs) = (&chain, inputs.as_deref());
+            let chain = &chain;
+            let inputs = inputs.as_deref();
             async move { (write(chain, inputs, &site, own.as_deref(), step).await, site) }
         });
         for (written, site) in join_all(writes.collect::<Vec<_>>()).await {
@@ -203,7 +204,8 @@ impl Keeper {
             let own = match self.secrets.find(host) {
                 Ok(own) => own,
                 Err(message) => {
-                    let (kind, reason) = (Kind::Ingress, secrets::FAILED);
+                    let kind = Kind::Ingress;
+                    let reason = secrets::FAILED;
                     let warning = |key: &String| Warning { kind, key: key.clone(), reason, message: message.clone() };
                     plan.warnings.extend(ingresses.into_iter().flatten().map(warning));
                     continue;

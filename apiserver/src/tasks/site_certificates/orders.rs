@@ -111,7 +111,8 @@ impl Attempt {
 
     async fn obtain(&mut self, acme: &Acme, client: &Client) -> Result<(), ApiError> {
         self.write(self.inputs.situation(self.now()).begin(self.own.record.clone(), acme)).await?;
-        let (host, begun) = (self.site.host.clone(), Arc::clone(&self.own));
+        let host = self.site.host.clone();
+        let begun = Arc::clone(&self.own);
         let outcome = client.obtain(&begun.record, self).await;
         let record = self.inputs.situation(self.now()).end(self.own.record.clone(), outcome);
         match &record.problem {

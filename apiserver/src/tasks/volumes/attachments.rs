@@ -74,13 +74,15 @@ impl Controller for AttachmentController {
         }
         let [old, new] = [change.before, change.after].map(|state| state.map(|entry| entry.object.peek()));
         if change.kind == Kind::Node {
-            let (name, mut deleted_nodes) = (&change.last.key, lock(&self.deleted_nodes));
+            let name = &change.last.key;
+            let mut deleted_nodes = lock(&self.deleted_nodes);
             match &new {
                 Some(node) => deleted_nodes.note_state(name, node.as_node().is_some_and(Node::is_ready)),
                 None => deleted_nodes.note_deletion(name, Instant::now()),
             }
         }
-        let (registry, states) = (&self.chain.registry, (old.as_deref(), new.as_deref()));
+        let registry = &self.chain.registry;
+        let states = (old.as_deref(), new.as_deref());
         let tasks = attachments::attachment_tasks_after(states, &registry.storage_index(), &*registry.cache);
         for task in tasks {
             match task {
@@ -120,7 +122,8 @@ impl AttachmentController {
     async fn reconcile_volume(&self, task: &AttachmentTask, handle: &str) -> Result<TaskOutcome, ApiError> {
         let plan = self.plan(handle);
         self.reporter.report(&self.chain.recorder, task, plan.notices);
-        let (mut result, mut ends) = (Ok(()), Vec::new());
+        let mut result = Ok(());
+        let mut ends = Vec::new();
         for step in plan.detach {
             let end = lock(&self.deleted_nodes).writes_until(&step.node, step.node_revision == 0, Instant::now());
             match end {

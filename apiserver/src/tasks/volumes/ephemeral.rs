@@ -81,7 +81,8 @@ impl Controller for EphemeralClaimController {
     }
 
     async fn reconcile(&self, key: &String, _: Option<String>) -> Result<TaskOutcome, ApiError> {
-        let (mut notices, mut outcome) = (Vec::new(), TaskOutcome::DONE);
+        let mut notices = Vec::new();
+        let mut outcome = TaskOutcome::DONE;
         let stored = self.pod_with_volumes(key);
         if let Some(pod) = stored.as_ref().and_then(|entry| entry.object.as_pod()) {
             let registry = &self.chain.registry;

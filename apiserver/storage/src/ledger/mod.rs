@@ -174,7 +174,8 @@ impl Ledger {
     /// # Errors
     /// All that is missing, and a flag that is true if the pod would be too large even if it were alone on the node.
     pub fn has_room(&self, before: Option<&Charge>, after: &Charge) -> Result<(), (String, bool)> {
-        let (mut shortfalls, mut never_fits) = (Vec::new(), false);
+        let mut shortfalls = Vec::new();
+        let mut never_fits = false;
         for (name, requested) in after.requests.iter() {
             let own = before.map_or(0, |before| before.requests.get(name));
             let growth = requested.saturating_sub(own);

@@ -38,7 +38,8 @@ pub async fn assign(
     let mut content = new.typed_with_faults::<Service>();
     let spec = &mut content.value.spec;
     let mut exposure = Exposure::with_spec(new.maybe_without_text(), spec);
-    let (mut old_exposure, mut before) = (Exposure::default(), BTreeSet::new());
+    let mut old_exposure = Exposure::default();
+    let mut before = BTreeSet::new();
     if let Some(old) = old {
         let stored = old.typed::<Service>().spec;
         old_exposure = Exposure::with_spec(old.maybe_without_text(), &stored);
@@ -240,7 +241,8 @@ fn copy_addresses(from: &ServiceSpec, spec: &mut Json) {
 }
 
 async fn check_health_port(registry: &Registry, spec: &ServiceSpec, own: &BTreeSet<String>) -> Result<(), ApiError> {
-    let (field, requested) = ("spec.healthCheckNodePort", spec.health_check_node_port);
+    let field = "spec.healthCheckNodePort";
+    let requested = spec.health_check_node_port;
     if spec.ports.iter().any(|port| port.node_port == requested) {
         let why = "provided port is already allocated: it is a nodePort of this Service: want another one, or none";
         return Err(ApiError::invalid([Problem::invalid(field, requested, why)]));

@@ -49,10 +49,12 @@ fn check_external_ips(
 ) -> Result<(), ApiError> {
     let exposure =
         |service: &ObjectDraft| Exposure::with_spec(service.maybe_without_text(), &service.typed::<Service>().spec);
-    let (before, after) = (old.map(exposure).unwrap_or_default(), exposure(new));
+    let before = old.map(exposure).unwrap_or_default();
+    let after = exposure(new);
     let has_new_port = after.ports.iter().any(|port| !before.ports.contains(port));
     for ip in after.external_ips().filter(|ip| has_new_port || !before.places.contains(&Place::Address(*ip))) {
-        let (namespace, name) = (new.meta().namespace.clone(), ip.to_string());
+        let namespace = new.meta().namespace.clone();
+        let name = ip.to_string();
         let right = Right { namespace, name, ..Right::new("use", "minipod.dev", "externalips") };
         let checked = access.check(user, &[right]);
         checked.map_err(|denied| ApiError::Forbidden(format!("spec.externalIPs: {}", denied.message())))?;

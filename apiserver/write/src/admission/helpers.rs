@@ -95,7 +95,8 @@ pub(crate) fn set(pod: &mut Pod, versions: Vec<PodHelper>) -> Result<(), ApiErro
     let debug: Vec<Container> = spec.ephemeral_containers.iter().map(|debug| debug.as_container()).collect();
     for container in spec.all_containers().chain(&debug) {
         for helper in &spec.helpers {
-            let (name, source) = (&container.name, &helper.source);
+            let name = &container.name;
+            let source = &helper.source;
             if helper.run_name == *name || helper.previous_run_name == *name {
                 return Err(ApiError::Invalid(format!("spec: container {name:?}: want another name, {source} has it")));
             }
@@ -119,7 +120,8 @@ pub(crate) fn keep(old: &Pod, new: &mut Pod, subresource: Subresource) -> Result
     // A sender with another annotation has an older state of the pod, or only the manifest.
     if old.meta().annotations.get(ANNOTATION) == new.meta().annotations.get(ANNOTATION) {
         for helper in old.spec().current_helpers() {
-            let (name, source) = (helper.name(), &helper.source);
+            let name = helper.name();
+            let source = &helper.source;
             let (Some(sent), Some(stored)) = (new.spec().container(name), &helper.container) else { continue };
             let advice = || format!("container {name:?} comes from {source}, and changes only with that object");
             let amounts = |container: &Container| container.resources.clone().unwrap_or_default();

@@ -57,6 +57,7 @@ fn neighbours(cache: &Cache, classes: &Classes, written: &Ingress, namespace: &s
 
 /// `None` for an Ingress of another controller.
 fn served(entry: &CachedObject, classes: &Classes) -> Option<Ingress> {
-    let (meta, content) = (entry.object.meta(), entry.object.decoded().parsed::<minipod_api_types::Ingress>()?);
+    let meta = entry.object.meta();
+    let content = entry.object.decoded().parsed::<minipod_api_types::Ingress>()?;
     classes.serves(content.value.spec.class(meta)).then(|| Ingress::new(meta, content, classes))
 }

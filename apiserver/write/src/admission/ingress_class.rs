@@ -33,7 +33,8 @@ pub fn built_in_ingress_class(is_new_cluster: bool) -> Object {
 
 /// Refuses invalid addresses of one of the gateway's classes, and warns of a class that only seems to be internal.
 pub fn check(cache: &Cache, old: Option<&ObjectDraft>, new: &ObjectDraft) -> Result<(), ApiError> {
-    let (name, spec) = (&new.meta().name, new.typed::<IngressClass>().spec);
+    let name = &new.meta().name;
+    let spec = new.typed::<IngressClass>().spec;
     if spec.controller != CONTROLLER {
         return Ok(());
     }

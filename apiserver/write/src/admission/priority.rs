@@ -98,7 +98,8 @@ mod tests {
 
     #[test]
     fn priorities() {
-        let (low, high) = (class("low", -5, true), class("high", 9, false));
+        let low = class("low", -5, true);
+        let high = class("high", 9, false);
         let all = [&low, &high];
         for (given, stated, classes, want) in [
             ("", None, &all[..], Ok(-5)),

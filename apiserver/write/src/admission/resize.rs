@@ -57,7 +57,8 @@ fn check_size(old: &Pod, new: &Pod, node: &Node) -> Result<(), ApiError> {
         [CPU, MEMORY].into_iter().filter(|name| wanted.get(name) > allocatable.get(name).max(held.get(name)));
     let (amounts, advice): (Vec<String>, Vec<String>) = too_large
         .map(|name| {
-            let (wanted, most) = (wanted.get(name), allocatable.get(name));
+            let wanted = wanted.get(name);
+            let most = allocatable.get(name);
             let advice = format!("{} of {name}", resources::amount_text(name, most));
             (format!("{name}, requested: {wanted}, allocatable: {most}"), advice)
         })

@@ -134,7 +134,9 @@ impl WriteChain {
         new: Object,
         addresses: &AddressChange,
     ) -> Result<Option<Stored>, ApiError> {
-        let (kind, key, dry_run) = (request.resource.kind(), new.key(), request.dry_run);
+        let kind = request.resource.kind();
+        let key = new.key();
+        let dry_run = request.dry_run;
         let stored = if new.as_pod().is_some_and(|pod| pod.node_name().is_some()) {
             self.binder.create_on_node(key, &new, dry_run).await?
         } else if dry_run {

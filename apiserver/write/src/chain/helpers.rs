@@ -99,7 +99,8 @@ impl WriteChain {
 
     /// The dry run of a new pod with the helpers that it has. Unlike a running pod, it takes all changes of admission.
     async fn try_new_pod(&self, pod: &Pod) -> Result<(), ApiError> {
-        let (request, mut object) = (trial_request(), Object::from(as_new(pod)));
+        let request = trial_request();
+        let mut object = Object::from(as_new(pod));
         let mut admission = Admission::begin(self, &request).await?;
         Box::pin(admission.run_steps(None, &mut object)).await?;
         let quotas = quota::quotas_for(&self.registry.cache, Kind::Pod, pod.namespace());
@@ -134,7 +135,8 @@ impl WriteChain {
         let new = Object::from(change.apply(pod, self.registry.now())?);
         // Each attempt on a full node would take quota from the apps until the next count.
         self.registry.check_room(&old, &new).await.map_err(|error| obstacle_of(&error))?;
-        let (old, new) = (old.into(), new.into());
+        let old = old.into();
+        let new = new.into();
         quota::charge(&self.registry, quotas, Some(&old), &new, dry_run).await.map_err(|error| obstacle_of(&error))
     }
 }

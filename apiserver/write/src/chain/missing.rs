@@ -29,7 +29,8 @@ impl WriteChain {
     /// When a replacement names a uid, or the user lacks the right to create the object. Otherwise as
     /// [`WriteChain::create`].
     pub async fn create_missing(&self, update: &WriteRequest<'_>, new: Object) -> Result<Stored, ApiError> {
-        let (resource, meta) = (&update.resource, new.meta());
+        let resource = &update.resource;
+        let meta = new.meta();
         // A client that has read the object sends its uid. That client must not bring back a deleted object. A
         // server-side apply has checked the uid by its own rule.
         if !update.is_apply && !meta.uid.is_empty() {

@@ -61,7 +61,8 @@ impl<'a> Admission<'a> {
     /// Turns `new`, the object as it was sent, into the object to store. `old` is the stored object of an update. Both
     /// have the request's version at first.
     pub async fn run_steps(&mut self, old: Option<&Object>, new: &mut Object) -> Result<(), ApiError> {
-        let (old, mut draft) = (old.cloned().map(ObjectDraft::from), ObjectDraft::from(std::mem::take(new)));
+        let old = old.cloned().map(ObjectDraft::from);
+        let mut draft = ObjectDraft::from(std::mem::take(new));
         let result = self.run_steps_on_draft(old.as_ref(), &mut draft).await;
         *new = draft.into_object();
         if !self.request.is_apply {
@@ -73,8 +74,10 @@ impl<'a> Admission<'a> {
     /// The steps share the parsed content of both objects.
     async fn run_steps_on_draft(&mut self, old: Option<&ObjectDraft>, new: &mut ObjectDraft) -> Result<(), ApiError> {
         let Admission { chain, request, .. } = *self;
-        let (registry, extensions) = (&*chain.registry, &*chain.extensions);
-        let (kind, subresource) = (request.resource.kind(), request.subresource);
+        let registry = &*chain.registry;
+        let extensions = &*chain.extensions;
+        let kind = request.resource.kind();
+        let subresource = request.subresource;
         let has_spec = matches!(subresource, Subresource::None | Subresource::EphemeralContainers);
         let context = WriteContext {
             now: registry.now(),
@@ -272,7 +275,8 @@ impl<'a> Admission<'a> {
         }
         // Of all documents, only a Service counts by its content.
         let decoded = |object: &ObjectDraft| Box::new(object.to_decoded::<Service>());
-        let (stored, new) = (old.map(decoded), decoded(new));
+        let stored = old.map(decoded);
+        let new = decoded(new);
         let counted = self.charged.as_deref().or(stored.as_deref());
         Box::pin(quota::charge(registry, quotas, counted, &new, self.request.dry_run)).await?;
         self.charged = Some(new);

@@ -170,7 +170,8 @@ impl Extensions {
         objects: &'a mut [Object],
     ) -> BoxFuture<'a, Result<(), ApiError>> {
         Box::pin(async move {
-            let (definition, wanted) = (&to.definition, &to.version().api_version);
+            let definition = &to.definition;
+            let wanted = &to.version().api_version;
             let mut others: Vec<(&mut Document, Json)> = Vec::new();
             for document in objects.iter_mut().filter_map(Object::as_document_mut) {
                 let mut json = document.to_json();

@@ -97,7 +97,8 @@ impl Extensions {
         if !may_run(bound, request, new, budget)? {
             return Ok(Outcome::Skipped);
         }
-        let (spec, resource) = (&bound.policy.spec, &bound.resource);
+        let spec = &bound.policy.spec;
+        let resource = &bound.resource;
         let mut review = Arc::new(self.admission_request(request, resource, Payload::Object { old, new }).await?);
         if !spec.match_conditions.is_empty() {
             match self.evaluate(invocation, request.user, &review, budget, MutatingPolicy::conditions_hold).await? {
@@ -143,7 +144,8 @@ impl Extensions {
         work: impl FnOnce(&MutatingPolicy, &Json, &Input) -> Result<T, String> + Send + 'static,
     ) -> Result<Result<T, String>, ApiError> {
         let Invocation { bound, params, namespace } = invocation.clone();
-        let (review, authorize) = (Arc::clone(review), self.authorizer(user));
+        let review = Arc::clone(review);
+        let authorize = self.authorizer(user);
         let evaluate = move || {
             let input = Input { request: &review.request, namespace: &namespace, authorize: &authorize };
             timed(|| work(&bound.policy, &params, &input))
@@ -173,7 +175,8 @@ fn may_run(
 /// Refuses the request because of an error of a policy, unless its `failurePolicy` is `Ignore`. `reason` is the word
 /// that Kubernetes has for this error. Its code is always 403.
 fn fail(bound: &Bound, request: &WriteRequest, object: &ObjectDraft, reason: &str, why: &str) -> Result<(), ApiError> {
-    let (policy, binding) = (&bound.policy.name, &bound.binding.name);
+    let policy = &bound.policy.name;
+    let binding = &bound.binding.name;
     if bound.policy.spec.failure_policy == FailurePolicy::Ignore {
         tracing::warn!(policy, binding, why, "a mutating policy has failed, and is ignored");
         return Ok(());

@@ -103,7 +103,8 @@ impl<Spec: PolicySpec> Policies<Spec> {
             let Some(resource) = wanted_resource(&policy.requests, request, name) else { continue };
             for binding in bindings.iter().filter(|binding| binding.spec.policy_name == policy.name) {
                 if wanted_resource(&binding.requests, request, name).is_some() {
-                    let (policy, binding) = (Arc::clone(&policy), Arc::clone(binding));
+                    let policy = Arc::clone(&policy);
+                    let binding = Arc::clone(binding);
                     all.push(BoundPolicy { policy, binding, resource: resource.clone() });
                 }
             }
@@ -310,7 +311,8 @@ fn evaluate(
         for params in params.iter().flatten() {
             if let Err(why) = budget.check("validating") {
                 if !std::mem::replace(&mut budget.has_stopped_a_policy, true) {
-                    let (policy, binding) = (&policy.name, &binding.name);
+                    let policy = &policy.name;
+                    let binding = &binding.name;
                     tracing::warn!(policy, binding, why, "a validating policy and those after it cannot run");
                 }
                 verdict.skip(policy, binding, why);

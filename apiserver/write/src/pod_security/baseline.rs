@@ -128,7 +128,8 @@ fn host_ports(pod: &Subject) -> Option<Violation> {
     let ports = containers(pod.spec).flat_map(|container| container.ports).map(|port| port.host_port);
     // The ports are sorted as strings, so that the message equals that of Kubernetes.
     let ports: BTreeSet<String> = ports.filter(|port| *port != 0).map(|port| port.to_string()).collect();
-    let (uses, noun) = (plural(names.len(), "uses", "use"), plural(ports.len(), "hostPort", "hostPorts"));
+    let uses = plural(names.len(), "uses", "use");
+    let noun = plural(ports.len(), "hostPort", "hostPorts");
     let ports = ports.into_iter().collect::<Vec<_>>().join(", ");
     (!names.is_empty()).then(|| Violation {
         reason: "hostPort",

@@ -70,7 +70,8 @@ impl Registry {
         new: &Object,
         addresses: &AddressChange,
     ) -> Result<Option<i64>, ApiError> {
-        let (kind, key) = (Kind::Service, new.key());
+        let kind = Kind::Service;
+        let key = new.key();
         let namespace = if old.is_none() { self.namespace_guard(kind, &key).await? } else { None };
         let mut transaction = self.transaction(kind, &key, old, Some(new), namespace, None).await?;
         addresses.add_to(&key, &mut transaction.part);

@@ -93,7 +93,8 @@ impl Registry {
             let (budgets, old) = self.cache.budgeted(namespace, key);
             let old = old.ok_or_else(|| ApiError::NotFound { kind: Kind::Pod, key: key.to_owned() })?;
             let Disruption { verdict, charge } = decide(&old.object, &budgets)?;
-            let (gone, writes) = (matches!(verdict, Verdict::Remove), !dry_run && !matches!(verdict, Verdict::Keep));
+            let gone = matches!(verdict, Verdict::Remove);
+            let writes = !dry_run && !matches!(verdict, Verdict::Keep);
             let mut pod = if let Verdict::Put(new) = verdict { *new } else { Object::clone(&old.object) };
             if !writes {
                 return Ok(DeleteResponse { object: Some(pod), gone });
@@ -205,7 +206,9 @@ fn decide(
 
 /// Asks the budgets of a pod's namespace for one disruption.
 fn charge(pod: &Pod, budgets: &[Budgeted], now: Time) -> Result<Charge, ApiError> {
-    let (mut budget_revisions, mut budget_updates, mut refusals) = (Vec::new(), Vec::new(), Vec::new());
+    let mut budget_revisions = Vec::new();
+    let mut budget_updates = Vec::new();
+    let mut refusals = Vec::new();
     for (entry, pods) in budgets.iter().filter(|_| !disruption::goes_freely(pod)) {
         let Some(budget) = entry.object.as_budget() else { continue };
         // A budget with an invalid selector is skipped. Validation normally keeps such a budget out of the store.

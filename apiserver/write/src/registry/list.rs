@@ -71,7 +71,8 @@ impl Registry {
                 "continue: the token belongs to another list; repeat the list's other parameters".into(),
             ));
         }
-        let (end, mut from) = (storage::prefix_end(&prefix), storage::after(&store_key));
+        let end = storage::prefix_end(&prefix);
+        let mut from = storage::after(&store_key);
         loop {
             let read = self.storage.page(from, end.clone(), READ_AT_ONCE, revision).await;
             let read = read.map_err(|error| match error {

@@ -117,7 +117,8 @@ impl WriteBatcher {
         }
         let seen = chosen.last().map_or(0, |last| last + 1);
         let mut chosen = chosen.into_iter().peekable();
-        let (mut batch, mut left) = (Vec::with_capacity(chosen.len()), Vec::new());
+        let mut batch = Vec::with_capacity(chosen.len());
+        let mut left = Vec::new();
         for (position, waiting) in queue.waiting.drain(..seen).enumerate() {
             if chosen.next_if_eq(&position).is_some() { batch.push(waiting) } else { left.push(waiting) }
         }
@@ -160,8 +161,11 @@ impl WriteBatcher {
 /// the other. So no part may write a key that another part compares or writes. Such a part waits for the next
 /// transaction.
 fn plan<'a>(parts: impl Iterator<Item = &'a Part>, max_ops: usize) -> Vec<usize> {
-    let (mut chosen, mut bytes, mut largest) = (Vec::new(), 0, 0);
-    let (mut compared, mut written) = (HashSet::new(), HashSet::new());
+    let mut chosen = Vec::new();
+    let mut bytes = 0;
+    let mut largest = 0;
+    let mut compared = HashSet::new();
+    let mut written = HashSet::new();
     for (position, part) in parts.take(max_ops * LOOK_AT).enumerate() {
         let ops = part.guards.len().max(part.writes.len()).max(largest);
         let bytes_with = bytes + size(part);

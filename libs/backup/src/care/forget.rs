@@ -37,7 +37,8 @@ fn choose(catalog: &Catalog, record: &Record, backups: &[String]) -> Vec<Id> {
     let (gone, kept): (Vec<&Stored>, Vec<&Stored>) =
         catalog.manifests.iter().partition(|stored| backups.contains(&stored.manifest.name) || is_replaced(stored));
     let named_by = |all: &[&Stored]| all.iter().flat_map(|stored| stored.claim_snapshots()).collect::<BTreeSet<Id>>();
-    let (needed, released) = (named_by(&kept), named_by(&gone));
+    let needed = named_by(&kept);
+    let released = named_by(&gone);
     // A manifest that cannot be read may name any snapshot of its backup. A damaged file may be that of any backup.
     let may_be_named = |backup: &str| {
         let may_be_of_backup = |stored: &Stored| stored.top.is_none() || stored.manifest.name == backup;

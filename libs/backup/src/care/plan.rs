@@ -49,9 +49,11 @@ pub(super) struct Plan {
 
 pub(super) fn plan(packs: &[Listing], held: &BTreeSet<Id>, use_of: impl Fn(Id, &Slot) -> Use) -> Plan {
     let mut plan = Plan::default();
-    let (mut sources, mut small) = (Vec::new(), [Vec::new(), Vec::new()]);
+    let mut sources = Vec::new();
+    let mut small = [Vec::new(), Vec::new()];
     for listing in packs {
-        let (id, size) = (listing.id, listing.size());
+        let id = listing.id;
+        let size = listing.size();
         let kept: Vec<Slot> = listing.blobs.iter().filter(|slot| use_of(id, slot) == Use::Needed).copied().collect();
         let waste = if kept.is_empty() { size } else { size.saturating_sub(pack::size(&kept)) };
         if held.contains(&id) {
@@ -66,7 +68,8 @@ pub(super) fn plan(packs: &[Listing], held: &BTreeSet<Id>, use_of: impl Fn(Id, &
     }
     sources.extend(small.into_iter().filter(|packs| packs.len() >= SMALL_PACKS).flatten());
     sources.sort_by_cached_key(|source| (source.kind().map(std::cmp::Reverse), pack::size(&source.kept)));
-    let (mut bytes, mut blobs) = (0, 0);
+    let mut bytes = 0;
+    let mut blobs = 0;
     for source in sources {
         let own = (pack::size(&source.kept), source.kept.len());
         (bytes, blobs) = (bytes + own.0, blobs + own.1);

@@ -119,7 +119,8 @@ struct Repacker<'a> {
 
 impl Repacker<'_> {
     fn perform(&mut self, step: &[Source]) -> Result<(), Error> {
-        let (mut emptied, mut blobs) = (BTreeSet::new(), Vec::new());
+        let mut emptied = BTreeSet::new();
+        let mut blobs = Vec::new();
         for source in step {
             let Some(kept) = self.read(source)? else {
                 self.suspects.insert(source.id);

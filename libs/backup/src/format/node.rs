@@ -136,7 +136,8 @@ impl Node {
         }
         for (name, value) in &attributes.xattrs {
             let name = String::from_utf8(name.clone()).map_err(|_| {
-                let (path, name) = (entry.path.escape_ascii(), name.escape_ascii());
+                let path = entry.path.escape_ascii();
+                let name = name.escape_ascii();
                 Error::new(format!("the extended attribute \"{name}\" of \"{path}\" needs a name in UTF-8"))
                     .about_volume()
             })?;

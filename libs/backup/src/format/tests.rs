@@ -17,9 +17,11 @@ use super::{
 fn a_header_is_read_as_it_was_written_or_refused() {
     for seed in 0..2000 {
         let mut random = Rng::with_seed(seed);
-        let (mut slots, mut offset) = (Vec::new(), 0);
+        let mut slots = Vec::new();
+        let mut offset = 0;
         for _ in 0..random.usize(1..5) {
-            let (kind, length) = ([Kind::Data, Kind::Tree][random.usize(..2)], random.u32(..1 << 29));
+            let kind = [Kind::Data, Kind::Tree][random.usize(..2)];
+            let length = random.u32(..1 << 29);
             let uncompressed_length = NonZeroU32::new(random.u32(..3));
             slots.push(Slot { id: Id([random.u8(..); 32]), kind, offset, length, uncompressed_length });
             offset += length;

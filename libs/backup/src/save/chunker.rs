@@ -63,7 +63,8 @@ impl Section<'_> {
 
 impl Source for Section<'_> {
     fn append(&mut self, buffer: &mut Vec<u8>, count: usize) -> io::Result<()> {
-        let (start, count) = (buffer.len(), (self.end - self.position).min(count as u64));
+        let start = buffer.len();
+        let count = (self.end - self.position).min(count as u64);
         buffer.resize(start + count as usize, 0);
         read_padded(self.file, self.position, &mut buffer[start..])?;
         self.position += count;
@@ -163,8 +164,8 @@ mod tests {
     #[test]
     fn borders_are_those_of_earlier_releases() {
         let polynomial = 0x3d_a335_8b4d_c173;
-        let (mut chunker, mut rabin) =
-            (Chunker::new(Polynomial(polynomial)), Rabin64::new_with_polynom(6, &polynomial));
+        let mut chunker = Chunker::new(Polynomial(polynomial));
+        let mut rabin = Rabin64::new_with_polynom(6, &polynomial);
         let mut check = |mut rest: &[u8], case: &str| {
             let mut source = Stream::new(rest);
             while let Some(Chunk::Bytes(chunk)) = chunker.next(&mut source).unwrap() {

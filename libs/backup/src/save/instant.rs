@@ -105,7 +105,8 @@ impl Draft {
                 continue;
             }
             let Some(entry) = walker.entry()? else { continue };
-            let (node, data_bytes) = (self.tree.node(&entry)?, walker.data_bytes());
+            let node = self.tree.node(&entry)?;
+            let data_bytes = walker.data_bytes();
             tally.add(&node, data_bytes)?;
             let mut offset = linked.get(&entry.state()).copied();
             if node.kind == Type::File && offset.is_none() {

@@ -41,7 +41,8 @@ fn patterns_agree_with_a_search_of_all_choices() {
         (0..random.usize(1..8)).map(|_| char::from(letters[random.usize(..letters.len())])).collect()
     };
     for _ in 0..20_000 {
-        let (pattern, name) = (word(b"ab*?"), word(b"ab"));
+        let pattern = word(b"ab*?");
+        let name = word(b"ab");
         assert_eq!(excludes(&pattern, &name), search(pattern.as_bytes(), name.as_bytes()), "{pattern} {name}");
     }
 }

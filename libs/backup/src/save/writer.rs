@@ -164,7 +164,8 @@ impl<'a> Writer<'a> {
     }
 
     fn seal(&mut self, needs_thread: bool) -> Result<(), Error> {
-        let (files, blobs) = (self.files.clone(), self.plain.take());
+        let files = self.files.clone();
+        let blobs = self.plain.take();
         let seal_all = move || {
             let mut compressor = Compressor::new(LEVEL).context("start zstd")?;
             let seal = |(key, mut content): (Key, Content)| {
@@ -198,7 +199,8 @@ impl<'a> Writer<'a> {
     }
 
     fn upload(&mut self, kind: Kind, needs_thread: bool) -> Result<(), Error> {
-        let (files, blobs) = (self.files.clone(), self.packs[kind as usize].take());
+        let files = self.files.clone();
+        let blobs = self.packs[kind as usize].take();
         if !blobs.is_empty() {
             self.uploads.push_back(Task::start(needs_thread, move || files.write_pack(blobs))?);
         }

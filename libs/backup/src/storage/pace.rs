@@ -63,12 +63,14 @@ impl Storage for Paced {
     }
 
     fn write(&self, name: &str, content: Vec<Bytes>) -> io::Result<()> {
-        let (begun, bytes) = (Instant::now(), total_bytes(&content));
+        let begun = Instant::now();
+        let bytes = total_bytes(&content);
         self.storage.write(name, content).inspect(|()| self.pace.pause(begun, bytes))
     }
 
     fn write_with_reserve(&self, name: &str, content: Vec<Bytes>) -> io::Result<()> {
-        let (begun, bytes) = (Instant::now(), total_bytes(&content));
+        let begun = Instant::now();
+        let bytes = total_bytes(&content);
         self.storage.write_with_reserve(name, content).inspect(|()| self.pace.pause(begun, bytes))
     }
 

@@ -71,7 +71,8 @@ fn values_of_files(
     is_active: bool,
     own: &dyn Fn(&str) -> Option<String>,
 ) -> EnvValues {
-    let (loading, mut values) = (fields.field.owner.loading, EnvValues::new());
+    let loading = fields.field.owner.loading;
+    let mut values = EnvValues::new();
     let files = last_of_each(fields.list(key, &named_file), |file| file.path.clone());
     for Written { value: file, .. } in files.into_iter().filter(|_| is_active) {
         let outer = |name: &str| loading.variable(&file.field.node.origin.variables, name).or_else(|| own(name));

@@ -68,7 +68,8 @@ impl<'a> FieldReader<'a> {
 
     /// The value of a variable, as the file of this value sees it.
     pub fn variable(&self, name: &str) -> Option<Written<String>> {
-        let (loading, place) = (self.owner.loading, self.node.place());
+        let loading = self.owner.loading;
+        let place = self.node.place();
         loading.charge(&place, 0, 0)?;
         let value = loading.variable(&self.node.origin.variables, name)?;
         loading.charge(&place, 0, value.len())?;
@@ -284,7 +285,8 @@ impl<'a> MapReader<'a> {
         if self.is_checked.replace(true) {
             return;
         }
-        let (asked, field) = (self.asked.borrow(), &self.field);
+        let asked = self.asked.borrow();
+        let field = &self.field;
         let allowed = field.owner.allowed.iter().filter_map(|key| key.strip_prefix(&field.prefix));
         let untyped = allowed.filter(|key| !key.contains('.'));
         for (key, node) in field.node.map().into_iter().flatten().filter(|(key, _)| !asked.contains(&key.as_str())) {
@@ -326,7 +328,8 @@ fn asks_for_something(node: &YamlNode) -> bool {
 
 /// Of the items with the same identity, the last one stays, at the position of the first one.
 pub(crate) fn last_of_each<T, K: Ord>(items: Vec<Written<T>>, identity: fn(&T) -> K) -> Vec<Written<T>> {
-    let (mut kept, mut positions) = (Vec::new(), BTreeMap::new());
+    let mut kept = Vec::new();
+    let mut positions = BTreeMap::new();
     for item in items {
         match positions.entry(identity(&item.value)) {
             Entry::Occupied(position) => kept[*position.get()] = item,

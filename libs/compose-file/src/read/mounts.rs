@@ -43,7 +43,8 @@ fn short_mount(item: &FieldReader) -> Option<ServiceMount> {
         [source, target, options] if !parts.contains(&"") => (Some(source), target, options),
         _ => return item.wrong("[SOURCE:]TARGET[:OPTIONS], such as data:/var/lib/data or ./site:/srv:ro"),
     };
-    let (mut read_only, mut nocopy) = (false, false);
+    let mut read_only = false;
+    let mut nocopy = false;
     for option in options.split(',').filter(|option| !option.is_empty()) {
         item.owner.loading.charge(&item.node.place(), 1, 0)?;
         let keep = |key| item.owner.keep(key, item.node.written(LooseValue::Text(option.to_owned())));
@@ -105,7 +106,10 @@ fn non_empty(text: &str) -> Option<String> {
 fn tmpfs(item: &FieldReader) -> Option<ServiceMount> {
     let text = item.filled()?;
     let (target, written_options) = text.split_once(':').unwrap_or((&text, ""));
-    let (mut size_bytes, mut mode, mut read_only, mut options) = (None, None, false, Vec::new());
+    let mut size_bytes = None;
+    let mut mode = None;
+    let mut read_only = false;
+    let mut options = Vec::new();
     for option in written_options.split(',').filter(|option| !option.is_empty()) {
         match option.split_once('=') {
             Some(("size", size)) if amounts::bytes(size).is_some() => size_bytes = amounts::bytes(size),
@@ -142,8 +146,10 @@ fn content_mount(item: &FieldReader) -> Option<ContentMount> {
         return Some(ContentMount { target: source.clone(), source, uid: None, gid: None, mode: None });
     }
     item.fields(|fields| {
-        let (uid, gid) = (fields.value("uid", &FieldReader::count), fields.value("gid", &FieldReader::count));
-        let (target, mode) = (fields.value("target", &FieldReader::filled), fields.value("mode", &FieldReader::mode));
+        let uid = fields.value("uid", &FieldReader::count);
+        let gid = fields.value("gid", &FieldReader::count);
+        let target = fields.value("target", &FieldReader::filled);
+        let mode = fields.value("mode", &FieldReader::mode);
         let source = fields.required("source")?.text()?;
         Some(ContentMount { target: target.unwrap_or_else(|| source.clone()), source, uid, gid, mode })
     })

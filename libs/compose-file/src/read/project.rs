@@ -134,7 +134,8 @@ fn used_entries<T>(
     }
     let mut kept = BTreeMap::new();
     for (name, field) in entries {
-        let (owner, is_used) = (KeyOwner::new(loading, untyped), used.contains(name));
+        let owner = KeyOwner::new(loading, untyped);
+        let is_used = used.contains(name);
         let entry = owner.reader(field.node, &field.key).fields(|fields| read(fields, is_used));
         kept.extend(entry.filter(|_| is_used).map(|entry| (name.to_owned(), entry)));
     }
@@ -156,7 +157,9 @@ fn name_and_external(fields: &MapReader) -> (Option<Written<String>>, bool) {
 
 fn volume(fields: &MapReader) -> Option<ComposeVolume> {
     let (name, external) = name_and_external(fields);
-    let (driver, driver_opts, labels) = (fields.text("driver"), fields.pairs("driver_opts"), fields.pairs("labels"));
+    let driver = fields.text("driver");
+    let driver_opts = fields.pairs("driver_opts");
+    let labels = fields.pairs("labels");
     if external && (driver.is_some() || !driver_opts.is_empty() || !labels.is_empty()) {
         fields.field.report("an external volume exists already, want no driver, driver_opts or labels");
     }
@@ -173,7 +176,8 @@ fn volume(fields: &MapReader) -> Option<ComposeVolume> {
 
 fn network(fields: &MapReader) -> Option<ComposeNetwork> {
     let (name, external) = name_and_external(fields);
-    let (internal, driver) = (fields.is_set("internal"), fields.text("driver"));
+    let internal = fields.is_set("internal");
+    let driver = fields.text("driver");
     Some(ComposeNetwork {
         place: fields.field.node.place(),
         name,

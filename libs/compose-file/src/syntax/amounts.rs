@@ -19,7 +19,8 @@ pub(crate) fn duration(text: &str) -> Option<Duration> {
     if text == "0" {
         return Some(Duration::ZERO);
     }
-    let (mut rest, mut sum) = (text, Duration::ZERO);
+    let mut rest = text;
+    let mut sum = Duration::ZERO;
     loop {
         let (number, after) = leading_number(rest)?;
         let (unit, after) = after.split_at(after.find(|letter: char| !letter.is_alphabetic()).unwrap_or(after.len()));

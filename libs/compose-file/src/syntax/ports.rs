@@ -50,7 +50,8 @@ pub(crate) fn mappings(text: &str) -> Result<impl ExactSizeIterator<Item = PortM
     let protocol = protocol(protocol_name)?;
     let published = published(parts.next().unwrap_or_default()).map_err(|_| WANT_PORTS)?;
     let host_ip = host_ip(parts.next().unwrap_or_default())?;
-    let (first, is_range) = (*targets.start(), targets.len() > 1);
+    let first = *targets.start();
+    let is_range = targets.len() > 1;
     if is_range && published.as_ref().is_some_and(|published| published.len() != targets.len()) {
         return Err("two ranges of the same length, such as 8000-8009:9000-9009");
     }

@@ -110,7 +110,8 @@ fn leading_name(text: &str) -> Option<(&str, &str)> {
 /// The position of the brace that closes an open one in the same line. If the line has more opening braces than closing
 /// ones, its last closing brace counts.
 fn closing_brace(text: &str) -> Option<usize> {
-    let (mut open, mut last) = (1, None);
+    let mut open = 1;
+    let mut last = None;
     for (position, byte) in text.bytes().enumerate() {
         match byte {
             b'{' => open += 1,

@@ -83,12 +83,15 @@ fn quoted_words_come_back() {
 #[test]
 fn amounts_and_ranges_have_their_values() {
     for_seeds(300, |_, random| {
-        let (hours, seconds, millis) = (random.u64(..1000), random.u64(..1000), random.u64(..1000));
+        let hours = random.u64(..1000);
+        let seconds = random.u64(..1000);
+        let millis = random.u64(..1000);
         let expected = Duration::from_millis((hours * 3600 + seconds) * 1000 + millis);
         assert_eq!(amounts::duration(&format!("{hours}h{seconds}.{millis:03}s")), Some(expected));
         assert_eq!(amounts::bytes(&format!("{hours}.5MB")), Some((hours << 20) + (1 << 19)));
         assert_eq!(amounts::cpu_millis(&format!("{hours}.{millis:03}")), Some(hours * 1000 + millis));
-        let (more, target) = (random.u16(1..50), random.u16(1..60_000));
+        let more = random.u16(1..50);
+        let target = random.u16(1..60_000);
         let published = u16::MAX - more;
         let mappings = ports::mappings(&format!("[::1]:{published}-65535:{target}-{}", target + more));
         let found: Vec<_> = mappings.expect("ranges").map(|port| (port.published, port.target)).collect();

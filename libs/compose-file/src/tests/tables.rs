@@ -27,8 +27,11 @@ fn compact(value: &dyn Debug) -> String {
 
 /// The fields of a struct, each as `name: value`.
 fn fields_of(value: &dyn Debug) -> Vec<String> {
-    let (text, mut fields) = (compact(value), vec![String::new()]);
-    let (mut depth, mut is_quoted, mut is_escaped) = (0, false, false);
+    let text = compact(value);
+    let mut fields = vec![String::new()];
+    let mut depth = 0;
+    let mut is_quoted = false;
+    let mut is_escaped = false;
     for letter in text[text.find('{').expect("a struct") + 1..text.len() - 1].chars() {
         match letter {
             '"' if !is_escaped => is_quoted = !is_quoted,
@@ -65,7 +68,8 @@ fn shown(mut project: ComposeProject) -> String {
 fn result_of(case: &str) -> String {
     let sections = case.split("\n--- ").skip(1).map(|section| section.split_once('\n').unwrap_or((section, "")));
     let (settings, files): (Vec<_>, Vec<_>) = sections.partition(|(name, _)| ["environment", "options"].contains(name));
-    let (mut inputs, mut options) = (inputs(&files), options());
+    let mut inputs = inputs(&files);
+    let mut options = options();
     for line in settings.iter().flat_map(|(_, text)| text.lines()) {
         let (name, value) = line.split_once('=').expect("NAME=value");
         match name {
@@ -85,7 +89,8 @@ fn result_of(case: &str) -> String {
 fn check(table: &str) {
     let path = format!("{}/testdata/{table}.txt", env!("CARGO_MANIFEST_DIR"));
     let text = fs::read_to_string(&path).expect("the table");
-    let (mut present, mut differences) = (Vec::new(), Vec::new());
+    let mut present = Vec::new();
+    let mut differences = Vec::new();
     for case in format!("\n{text}").split("\n=== ").skip(1) {
         let (input, expected) = case.split_once(GIVES).expect("each case has a result");
         let result = result_of(input);

@@ -47,7 +47,8 @@ fn fields(service: &ComposeService) -> BTreeSet<(String, String)> {
 fn each_typed_key_has_an_effect_or_a_message() {
     let fields_with = |entry: &str| fields(&project_of(&inputs_of(&file_with(entry))).services["web"]);
     let result_with = |entry: &str| printed(&plan_of(&file_with(entry)), &["all", "plan"]);
-    let (plain_fields, plain_result) = (fields_with(""), result_with(""));
+    let plain_fields = fields_with("");
+    let plain_result = result_with("");
     let mut untested: BTreeSet<&str> = plain_fields.iter().map(|(name, _)| name.as_str()).collect();
     for entry in SAMPLES.split("; ") {
         assert_ne!(result_with(entry), plain_result, "{entry}");

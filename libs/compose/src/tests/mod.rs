@@ -49,7 +49,8 @@ impl LocalFiles for InputsInMemory {
 
 /// The text is that of `compose.yaml`. Each line `--- PATH` begins another file.
 fn inputs_of(text: &str) -> InputsInMemory {
-    let (mut inputs, mut path) = (InputsInMemory::default(), Path::new(DIRECTORY).join("compose.yaml"));
+    let mut inputs = InputsInMemory::default();
+    let mut path = Path::new(DIRECTORY).join("compose.yaml");
     inputs.variables.insert("HOME".to_owned(), "/home/anna".to_owned());
     for line in text.lines() {
         match line.strip_prefix("--- ") {
@@ -100,7 +101,8 @@ fn printed(result: &Result<ComposePlan, ComposeProblems>, shown: &[&str]) -> Str
     let mut out = String::new();
     for planned in &plan.objects {
         let mut json = planned.object.to_json();
-        let (kind, name) = (planned.object.kind_of().expect("a kind").name(), &planned.object.meta().name);
+        let kind = planned.object.kind_of().expect("a kind").name();
+        let name = &planned.object.meta().name;
         assert_eq!(planned.object.meta().labels[PROJECT_LABEL], plan.namespace);
         assert_eq!(planned.object.meta().namespace, if kind == "Namespace" { "" } else { &plan.namespace });
         if shown.contains(&"names") {

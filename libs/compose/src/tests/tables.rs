@@ -14,7 +14,8 @@ const SECRET: &str = "hunter2";
 
 fn check_objects(title: &str, plan: &ComposePlan) {
     for planned in &plan.objects {
-        let (kind, json) = (planned.object.kind_of().expect("a kind"), planned.object.to_json());
+        let kind = planned.object.kind_of().expect("a kind");
+        let json = planned.object.to_json();
         let stays = [Kind::Namespace, Kind::PersistentVolumeClaim].contains(&kind);
         assert_ne!(REMOVABLE_KINDS.contains(&kind), stays, "{title}: {kind}");
         let text = json.to_string();

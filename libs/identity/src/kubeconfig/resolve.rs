@@ -102,7 +102,8 @@ impl Kubeconfig {
         let cluster = only(self.clusters.iter().filter(|cluster| cluster.name == *name), "cluster", name, path)?;
         let cluster = &cluster.ok_or_else(|| content(path, format!("there is no cluster {name:?}")))?.cluster;
         let wrong = |why: String| content(path, format!("cluster {name:?}: {why}"));
-        let (file, data) = (&cluster.certificate_authority, &cluster.certificate_authority_data);
+        let file = &cluster.certificate_authority;
+        let data = &cluster.certificate_authority_data;
         let authority = read_pem(path, "certificate-authority", file, data)?;
         let trust = match authority {
             _ if cluster.insecure_skip_tls_verify => Trust::Everybody,

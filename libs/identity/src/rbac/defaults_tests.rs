@@ -167,7 +167,8 @@ fn roles_of_people() {
         .collect();
     for line in lines {
         let words: Vec<&str> = line.split_whitespace().collect();
-        let (request, cells) = (words[..2].join(" "), &words[2..]);
+        let request = words[..2].join(" ");
+        let cells = &words[2..];
         assert_eq!(cells.len(), roles.len(), "{line}");
         for ((role, policy), cell) in roles.iter().zip(&policies).zip(cells) {
             for (namespace, expected) in [("own", *cell == "own"), ("other", false), ("", false)] {

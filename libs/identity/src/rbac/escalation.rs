@@ -146,7 +146,8 @@ pub(super) fn everything() -> [PolicyRule; 2] {
 /// Whether the metadata is equal apart from owner references and finalizers. An update of only these fields grants
 /// nothing. The garbage collector must be able to make such an update without having the role's rights.
 fn only_gc_fields_differ(old: &ObjectMeta, new: &ObjectMeta) -> bool {
-    let (owner_references, finalizers) = (new.owner_references.clone(), new.finalizers.clone());
+    let owner_references = new.owner_references.clone();
+    let finalizers = new.finalizers.clone();
     *new == ObjectMeta { owner_references, finalizers, ..old.clone() }
 }
 

@@ -86,7 +86,8 @@ fn a_role_needs_its_rules_or_the_verb_escalate() {
     let policy = policy();
     let role = |name: &str, text: &str| Role::new("web", name, vec![rule(text)]);
     let refused = |who: &str, old: Option<&Role>, new: &Role| policy.may_write_role(&user(who), old, new).is_err();
-    let (pods, nodes) = (role("a", "get - pods -"), role("a", "get - nodes -"));
+    let pods = role("a", "get - pods -");
+    let nodes = role("a", "get - nodes -");
     assert!(!refused("eve", None, &pods) && refused("eve", None, &nodes) && refused("eve", Some(&pods), &nodes));
     let special = role("special", "get - nodes -");
     assert!(!refused("rob", Some(&special), &role("special", "* * * -")), "escalate on this name");

@@ -203,7 +203,8 @@ impl Policy {
     }
 
     fn add_role(&mut self, namespace: &str, name: &str, rules: Vec<PolicyRule>) {
-        let (mut by_resource, mut wildcards) = (Vec::new(), Vec::new());
+        let mut by_resource = Vec::new();
+        let mut wildcards = Vec::new();
         for (index, rule) in rules.iter().enumerate() {
             for resource in &rule.resources {
                 let number = self.resources.get(resource).copied().unwrap_or_else(|| {

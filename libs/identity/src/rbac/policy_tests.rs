@@ -55,7 +55,8 @@ fn a_rule_matches_as_in_kubernetes() {
 
 /// A ClusterRole `reader`, a Role `writer` in `web`, and bindings of all forms.
 fn bindings() -> Objects {
-    let (reader, writer) = (RoleRef::cluster_role("reader"), RoleRef::role("writer"));
+    let reader = RoleRef::cluster_role("reader");
+    let writer = RoleRef::role("writer");
     let binding = |namespace, role: &RoleRef, subject| RoleBinding::new(namespace, "b", role.clone(), vec![subject]);
     let mut odd = ClusterRoleBinding::new("odd", "writer", vec![Subject::user("odd")]);
     odd.role_ref = writer.clone();

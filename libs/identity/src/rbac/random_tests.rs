@@ -203,7 +203,9 @@ fn slow(objects: &Objects, user: &User, namespace: &str, action: Action) -> bool
 
 #[test]
 fn a_policy_answers_as_the_obvious_implementation() {
-    let (all, mut allowed, mut total) = (all_requests(), 0, 0);
+    let all = all_requests();
+    let mut allowed = 0;
+    let mut total = 0;
     for seed in 0..400 {
         let mut random = Random(seed);
         let objects = random.objects();
@@ -223,11 +225,13 @@ fn a_policy_answers_as_the_obvious_implementation() {
 
 #[test]
 fn covered_rules_grant_nothing_new() {
-    let (all, mut covered) = (all_requests(), 0);
+    let all = all_requests();
+    let mut covered = 0;
     for seed in 0..4000 {
         let mut random = Random(seed);
         let policy = Policy::new(&random.objects());
-        let (user, rule) = (random.user(), random.rule());
+        let user = random.user();
+        let rule = random.rule();
         let namespace = random.pick(&["", "x", "y"]);
         let found = policy.covers(&user, namespace, std::slice::from_ref(&rule));
         covered += usize::from(found.is_ok());

@@ -93,7 +93,8 @@ pub fn extended_binding(
     if is_fixed(&existing.metadata) {
         return Ok(None);
     }
-    let (name, role) = (&existing.metadata.name, &existing.role_ref);
+    let name = &existing.metadata.name;
+    let role = &existing.role_ref;
     if (&role.kind, &role.name) != (&default.role_ref.kind, &default.role_ref.name) {
         return Err(format!(
             "the default ClusterRoleBinding {name:?} refers to the role {:?}, not to {:?}, and stays as it is; delete \

@@ -24,7 +24,8 @@ pub struct Described<'a> {
 
 impl From<Kind> for Described<'_> {
     fn from(kind: Kind) -> Self {
-        let (api_version, is_namespaced) = (kind.api_version(), kind.namespaced());
+        let api_version = kind.api_version();
+        let is_namespaced = kind.namespaced();
         Described { api_version, kind: kind.name(), plural: kind.plural(), is_namespaced, schema: None }
     }
 }
@@ -37,7 +38,8 @@ pub fn prefix(api_version: &str) -> String {
 
 /// Builds the OpenAPI 3 document that describes these kinds.
 pub fn document<'a>(kinds: impl IntoIterator<Item = Described<'a>>) -> Json {
-    let (mut schemas, mut paths) = (Schemas { by_name: Map::new(), texts: descriptions() }, Map::new());
+    let mut schemas = Schemas { by_name: Map::new(), texts: descriptions() };
+    let mut paths = Map::new();
     for Described { api_version, kind, plural, is_namespaced, schema } in kinds {
         let (group, version) = api_version.rsplit_once('/').unwrap_or(("", api_version));
         let is_custom = schema.is_some();
@@ -247,7 +249,8 @@ mod tests {
     #[test]
     fn a_document_has_all_that_it_refers_to() {
         let document = document(Kind::ALL.map(Described::from));
-        let (text, schemas) = (document.to_string(), &document["components"]["schemas"]);
+        let text = document.to_string();
+        let schemas = &document["components"]["schemas"];
         for after in text.split("#/components/schemas/").skip(1) {
             assert!(schemas[after.split('"').next().expect("a name")].is_object(), "{after:.80}");
         }

@@ -118,7 +118,8 @@ pub fn to_protobuf(document: &Json) -> Vec<u8> {
         bytes
     };
     let info = [string(1, &document["info"]["title"]), string(2, &document["info"]["version"])].concat();
-    let (paths, definitions) = (named(2, &document["paths"], path), named(1, &document["definitions"], encode_schema));
+    let paths = named(2, &document["paths"], path);
+    let definitions = named(1, &document["definitions"], encode_schema);
     [string(1, &document["swagger"]), field(2, &info), field(8, &paths), field(9, &definitions)].concat()
 }
 

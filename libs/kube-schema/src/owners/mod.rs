@@ -96,8 +96,8 @@ impl Owners {
                 ["manager", "apiVersion", "subresource"].map(|name| text(&entry[name]).to_owned());
             let time = text(&entry["time"]).parse::<minipod_proto::v1::Time>();
             let time = time.map(|time| time.to_string()).unwrap_or_default();
-            let (has_applied, fields) =
-                (entry["operation"] == "Apply", Set::from_json(&entry["fieldsV1"]).without_identity());
+            let has_applied = entry["operation"] == "Apply";
+            let fields = Set::from_json(&entry["fieldsV1"]).without_identity();
             Owner { writer: Writer { manager, api_version, subresource, time }, has_applied, fields }
         };
         let entries: Vec<Json> = serde_json::from_str(json).ok()?;

@@ -77,7 +77,8 @@ impl Set {
 
     /// Compares two values. Returns the set of new or changed fields, and the set of removed fields.
     pub fn of_change(schema: Schema, old: Option<&Json>, new: Option<&Json>) -> (Set, Set) {
-        let (mut changed, mut removed) = (Set::default(), Set::default());
+        let mut changed = Set::default();
+        let mut removed = Set::default();
         if old == new {
             return (changed, removed);
         }

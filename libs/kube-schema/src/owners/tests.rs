@@ -50,7 +50,8 @@ fn a_field_belongs_to_who_has_changed_it_last() {
 
 #[test]
 fn the_record_of_updaters_is_bounded() {
-    let (mut owners, mut old) = (Owners::default(), json!({"metadata": {"labels": {}}}));
+    let mut owners = Owners::default();
+    let mut old = json!({"metadata": {"labels": {}}});
     for number in 0..30 {
         let mut new = old.clone();
         new["metadata"]["labels"][number.to_string()] = "".into();
@@ -63,12 +64,14 @@ fn the_record_of_updaters_is_bounded() {
 #[test]
 fn an_object_has_exactly_what_its_managers_have_applied_last() {
     let mut random = fastrand::Rng::with_seed(21);
-    let (mut pod, mut last) = (Pod::new(), [Vec::new(), Vec::new(), Vec::new()]);
+    let mut pod = Pod::new();
+    let mut last = [Vec::new(), Vec::new(), Vec::new()];
     let names = |pod: &Json| {
         crate::elements(&pod["spec"]["containers"]).iter().filter_map(|one| one["name"].as_u64()).collect::<Vec<_>>()
     };
     for _ in 0..1_000 {
-        let (manager, mut own) = (random.usize(..3), (0..8).collect::<Vec<u64>>());
+        let manager = random.usize(..3);
+        let mut own = (0..8).collect::<Vec<u64>>();
         random.shuffle(&mut own);
         own.truncate(random.usize(1..5));
         let applied =

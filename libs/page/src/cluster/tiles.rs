@@ -66,7 +66,8 @@ fn description(pod: &PodTile) -> String {
 }
 
 fn tile(pod: &PodTile, is_tab_stop: bool) -> Markup {
-    let (href, description) = (href(pod), description(pod));
+    let href = href(pod);
+    let description = description(pod);
     html! {
         a.tile.(pod.state.health.class()) data-size=(size(pod)) href=(href) data-key=(pod.name) title=(description)
             aria-label=(description) tabindex=[(!is_tab_stop).then_some(-1)] {

@@ -12,7 +12,8 @@ use crate::{PageFrame, PageRoute, PodView, frame, problems};
 
 /// The view of a pod.
 pub fn pod_view(frame: &PageFrame, view: &PodView) -> String {
-    let (pod, is_gone) = (&view.pod, view.gone_uid.is_some());
+    let pod = &view.pod;
+    let is_gone = view.gone_uid.is_some();
     let target = format!("{} -n {}", word(&pod.name), word(&pod.namespace));
     let start = part(&view.start, "the stages of the start", waterfall::table);
     let top = format!("minictl top pods {target} --containers");

@@ -82,7 +82,8 @@ fn hostile_text_in_every_field_stays_text() {
         "javascript:\"'></pre><script>&lt;$(id)`id`;\x1b]0;title\x07\r\0\u{9b}\u{202e}\u{2066}#?&name=";
     // The names of the elements and of their attributes.
     let structure = |html| tags(html).flat_map(|tag| tag.split('"').step_by(2)).collect::<String>();
-    let (hostile, harmless) = (Samples(HOSTILE).all(), Samples("x").all());
+    let hostile = Samples(HOSTILE).all();
+    let harmless = Samples("x").all();
     for ((name, html), (_, harmless)) in hostile.iter().zip(&harmless) {
         assert_eq!(structure(html), structure(harmless), "{name}");
         assert!(html.contains(r"&lt;script&gt;&amp;lt;$(id)`id`;\u{1b}]0;title\u{7}\r\u{0}\u{9b}\u{202e}"), "{name}");
@@ -267,7 +268,8 @@ fn each_colour_of_text_has_the_contrast_of_wcag_aa() {
             let own_tint = format!("{ink}-tint");
             let tint = if STYLE.contains(&own_tint) { own_tint.as_str() } else { "failing-tint" };
             for ground in ["page", "card", "well", tint] {
-                let (one, other) = (luminance(ink, theme) + 0.05, luminance(ground, theme) + 0.05);
+                let one = luminance(ink, theme) + 0.05;
+                let other = luminance(ground, theme) + 0.05;
                 let contrast = (one / other).max(other / one);
                 assert!(contrast >= 4.5, "{ink} on {ground} in theme {theme}: {contrast:.2}");
             }

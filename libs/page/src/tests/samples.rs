@@ -73,7 +73,8 @@ impl Samples {
 
     pub fn healthy(&self) -> ClusterView {
         let running = (Good, "Running");
-        let (mut pods, mut apps) = (Vec::new(), Vec::new());
+        let mut pods = Vec::new();
+        let mut apps = Vec::new();
         for (app, nodes, mib, state, url, sleep, backup) in [
             ("shop/deployment/web", "aabbc", 160, running, "https://shop.example.org/", "", ""),
             ("shop/deployment/worker", "ab", 256, running, "", "", ""),
@@ -152,7 +153,8 @@ impl Samples {
         let mut boxes: Vec<_> =
             (0..nodes).map(|node| self.node(&format!("node-{node}"), 16, 64, 30 + node as u64 * 7 % 50)).collect();
         boxes[nodes - 1].state = self.state(Failing, "NotReady");
-        let (mut apps, mut rows) = (Vec::new(), Vec::new());
+        let mut apps = Vec::new();
+        let mut rows = Vec::new();
         for pod in (7..pods).step_by(50) {
             let health = state(pod).0;
             let state = self.text(if health == Good { "50 of 50 ready" } else { "49 of 50 ready" });
@@ -243,7 +245,9 @@ impl Samples {
             ("ready", "", Some(1_912.0), 3_100.0, "the readiness probe gets status 503"),
         ] {
             let progress = if name == "ready" { StageProgress::Running } else { StageProgress::Done };
-            let (name, container, detail) = (self.text(name), self.text(container), self.text(detail));
+            let name = self.text(name);
+            let container = self.text(container);
+            let detail = self.text(detail);
             stages.push(StartStage { name, container, progress, began_ms, ended_ms: Some(ended_ms), detail });
         }
         let line =

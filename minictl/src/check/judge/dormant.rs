@@ -57,7 +57,8 @@ mod tests {
     use super::*;
 
     fn warnings(kinds: &[Kind], objects: impl Fn(Kind) -> Vec<Document>) -> Vec<String> {
-        let (mut facts, mut out) = (Facts::default(), Judgement::default());
+        let mut facts = Facts::default();
+        let mut out = Judgement::default();
         for &kind in kinds {
             facts.objects.insert(kind, Ok(objects(kind).into_iter().map(Into::into).collect()));
         }

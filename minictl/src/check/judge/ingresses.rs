@@ -10,7 +10,8 @@ use crate::check::finding::Judgement;
 pub(super) fn judge(facts: &Facts, out: &mut Judgement) {
     let classes = ingress::classes(facts.objects_of(Kind::IngressClass));
     for object in facts.objects_of(Kind::Ingress).iter().filter(|it| classes.serves(ingress::class(it).as_deref())) {
-        let (name, namespace) = (&object.meta().name, &object.meta().namespace);
+        let name = &object.meta().name;
+        let namespace = &object.meta().namespace;
         for note in Ingress::of(object, &classes).notes.iter().filter(|note| note.reason == AWAITS_WRITE) {
             out.warnings.push(format!(
                 "Ingress {namespace}/{name}: {}: minictl annotate ingress {name} -n {namespace} reviewed=yes",

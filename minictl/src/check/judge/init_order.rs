@@ -44,7 +44,8 @@ fn is_ordered(pod: &Pod, container: &Container) -> bool {
 }
 
 fn in_status(pod: &Pod, earlier: &Container, later: &Container) -> Option<String> {
-    let (first, second) = (status_of(pod, &earlier.name)?, status_of(pod, &later.name)?);
+    let first = status_of(pod, &earlier.name)?;
+    let second = status_of(pod, &later.name)?;
     // In a new sandbox the init containers run again, so the status of an ended container may be from the previous
     // sandbox. The two statuses are known to be from the same sandbox if neither container has restarted, or if the
     // later container runs now.
@@ -76,7 +77,8 @@ fn started_ms(status: &ContainerStatus) -> Option<i64> {
 
 fn in_kernel(remains: &PodRemains, earlier: &Container, later: &Container) -> Option<String> {
     let run_of = |container: &Container| live_runs(remains).find(|run| run.container == container.name);
-    let (first, second) = (run_of(earlier)?, run_of(later)?);
+    let first = run_of(earlier)?;
+    let second = run_of(later)?;
     (!earlier.is_sidecar()).then(|| {
         let [one, other] = [first.process, second.process].map(process_words);
         format!("the init container {} ({one}) runs beside container {} ({other})", earlier.name, later.name)

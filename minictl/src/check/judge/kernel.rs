@@ -102,7 +102,8 @@ fn judge_pod(node: &str, pod: &Pod, remains: &PodRemains, out: &mut Vec<Finding>
             _ => found(Converged, format!("the node has not reported {words}")),
         }
     }
-    let (address, runs) = (&pod.status().pod_ip, statuses(pod).any(is_running) && live_runs(remains).next().is_some());
+    let address = &pod.status().pod_ip;
+    let runs = statuses(pod).any(is_running) && live_runs(remains).next().is_some();
     if runs && !pod.spec().host_network && !remains.addresses.contains(address) {
         found(Converged, format!("its network namespace lacks the reported address {address}"));
     }

@@ -60,7 +60,8 @@ fn amounts(ledger: &StoredLedger, node: Option<&Node>, pods: &[&Pod]) -> Vec<Str
         format!("its record of resources has {resource} {noted} allocatable, and the node has {stated}")
     }));
     for (resource, amount) in sum.iter().filter(|(resource, amount)| **amount > allocatable.get(resource)) {
-        let (amount, limit) = (amount_text(resource, *amount), amount_text(resource, allocatable.get(resource)));
+        let amount = amount_text(resource, *amount);
+        let limit = amount_text(resource, allocatable.get(resource));
         problems.push(format!("it is overcommitted: its pods request {resource} {amount} of {limit}"));
     }
     problems

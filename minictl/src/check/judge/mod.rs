@@ -67,7 +67,8 @@ pub fn judge(facts: &Facts) -> Judgement {
     out.warnings.extend(refusals::lines(events, facts.store.now_ms));
     for (node, answer) in &facts.kernels {
         if let Err(why) = answer {
-            let (source, text) = (Source::Node(node.clone()), format!("node {node}: {}", why.reason));
+            let source = Source::Node(node.clone());
+            let text = format!("node {node}: {}", why.reason);
             out.gaps.push(Gap { invariants: NEED_KERNELS, source, text, is_transient: why.is_transient });
         }
     }

@@ -33,7 +33,8 @@ fn instances(facts: &Facts, pods: &ByUid<'_>, out: &mut Vec<Finding>) {
     let stored = facts.store.pods.iter().filter(|pod| node_loss::is_movable(pod)).map(Resource::key);
     let on_nodes = all_remains(facts).filter(|(_, remains)| remains.is_movable).map(|(_, remains)| remains.key.clone());
     let movable: BTreeSet<String> = stored.chain(on_nodes).collect();
-    let (mut by_name, mut by_uid) = (Vec::new(), Vec::new());
+    let mut by_name = Vec::new();
+    let mut by_uid = Vec::new();
     for (node, remains) in all_remains(facts) {
         let Some(run) = live_runs(remains).min_by_key(|run| run.process.start_ticks) else { continue };
         let holder = (node, format!("on node {node} (uid {}, {})", remains.uid, process_words(run.process)));

@@ -136,7 +136,8 @@ fn list(all: &[AlarmTarget]) -> Result<(), CliError> {
     for target in all {
         let open = target.status.alarms.iter().filter(|alarm| alarm.ended_at.is_none());
         let open: usize = open.map(|alarm| alarm.further.len().max(1)).sum();
-        let (name, format) = (target.metadata.name.clone(), format!("{:?}", target.spec.format).to_lowercase());
+        let name = target.metadata.name.clone();
+        let format = format!("{:?}", target.spec.format).to_lowercase();
         table.row([name, format, scope(target), open.to_string(), state(target, now)]);
     }
     print_table_or(&table, &format!("there are no alarm targets; add one: {HOW_TO_ADD}"))?;

@@ -99,7 +99,8 @@ pub async fn run(connection: &Connection, options: &ApplyArgs) -> Result<(), Cli
     // manifests. The loop below reports such a pod as created.
     let is_unstored = |object: &&Object| options.dry_run && object.kind_of() == Some(Kind::ServiceAccount);
     let unstored_accounts: HashSet<String> = objects.iter().filter(is_unstored).map(Object::key).collect();
-    let (mut errors, mut catalog) = (Vec::new(), Catalog::default());
+    let mut errors = Vec::new();
+    let mut catalog = Catalog::default();
     let mut results = Vec::new();
     for group in manifests::creation_groups(objects) {
         // Several new pods are created in one call. A dry run cannot use this shortcut, because its creation may
@@ -187,14 +188,18 @@ async fn apply_one(
         meta.namespace.clone_from(&namespace);
     }
     let api = object.kind_of().filter(|kind| !kind.is_open()).map_or(Api::Http(resource), Api::Grpc);
-    let (field_manager, dry_run, name) = (options.field_manager.as_str(), options.dry_run, &object.meta().name);
+    let field_manager = options.field_manager.as_str();
+    let dry_run = options.dry_run;
+    let name = &object.meta().name;
     merge(&Transport { connection, field_manager, dry_run, api, namespace: &namespace, name }, &object, false).await
 }
 
 /// Applies a complete object of a built-in kind that another command has made.
 pub async fn built_in(connection: &Connection, object: &Object, how: BuiltInApply) -> Result<Applied, CliError> {
-    let (api, meta) = (Api::Grpc(object.kind_of().unwrap_or(Kind::Custom)), object.meta());
-    let (field_manager, dry_run) = (FIELD_MANAGER, how.dry_run);
+    let api = Api::Grpc(object.kind_of().unwrap_or(Kind::Custom));
+    let meta = object.meta();
+    let field_manager = FIELD_MANAGER;
+    let dry_run = how.dry_run;
     let transport = Transport { connection, field_manager, dry_run, api, namespace: &meta.namespace, name: &meta.name };
     merge(&transport, object, how.keeps_replicas).await
 }

@@ -30,7 +30,8 @@ pub(super) async fn apply(
         ("force", force),
         ("dryRun", if options.dry_run { "All" } else { "" }),
     ];
-    let (path, body) = (resource.path(&namespace, name, &parameters), manifest.to_string());
+    let path = resource.path(&namespace, name, &parameters);
+    let body = manifest.to_string();
     let request = HttpRequest { method: "PATCH", path, media_type: "application/apply-patch+yaml", body };
     let after = resource.send(connection, "apply", name, &request).await.map_err(|error| match &error {
         ClientError::Refused { message, .. } if message.starts_with("Apply failed") => CliError::usage(

@@ -52,7 +52,8 @@ pub async fn run(connection: &Connection, options: &ReconcileArgs) -> Result<(),
     for other in all.iter().filter(|object| object.kind_of().is_none_or(|kind| !KINDS.contains(&kind))) {
         print_warning!("{} is no role and no binding, and is left out", objects::name(other));
     }
-    let (mut errors, remark) = (Vec::new(), dry_run_note(options.dry_run));
+    let mut errors = Vec::new();
+    let remark = dry_run_note(options.dry_run);
     for kind in KINDS {
         for object in all.iter().filter(|object| object.kind_of() == Some(kind)) {
             match reconcile(&connection.client, kind, manifests::for_creation(object.clone()), options).await {

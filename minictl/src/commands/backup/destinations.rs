@@ -41,7 +41,8 @@ pub async fn run(connection: &Connection, options: &DestinationsArgs) -> Result<
         let destination = place.metadata.name.clone();
         client.backup_usage(&BackupName { destination, namespace: namespace.to_owned(), name: String::new() }).await
     }));
-    let (mut rows, mut errors) = (Vec::new(), Vec::new());
+    let mut rows = Vec::new();
+    let mut errors = Vec::new();
     for (destination, answer) in all.iter().zip(answers.await) {
         rows.push(DestinationRow { destination, usage: answer.map_err(|error| errors.push(error.into())).ok() });
     }

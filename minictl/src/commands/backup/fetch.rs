@@ -140,7 +140,8 @@ impl BackupSourceArgs {
 
     /// Writes the store to `file`, and the keys beside it. Returns the backup from which they come.
     pub async fn fetch(&self, choice: StoreChoice, file: &Path) -> Result<Manifest, CliError> {
-        let (source, file) = (self.clone(), file.to_owned());
+        let source = self.clone();
+        let file = file.to_owned();
         // The calls of a repository block, and those to S3 need the runtime meanwhile.
         let fetched = tokio::task::spawn_blocking(move || fetch_first(&source.open()?, &choice, &file)).await;
         fetched.unwrap_or_else(|error| std::panic::resume_unwind(error.into_panic()))

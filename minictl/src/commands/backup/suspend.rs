@@ -51,7 +51,8 @@ pub async fn suspend(connection: &Connection, options: &PlanArgs) -> Result<(), 
 pub async fn resume(connection: &Connection, options: &ResumeArgs) -> Result<(), CliError> {
     let target = &options.target;
     let stored = connection.client.get_object(target.kind(), connection.scope(target.cluster), &target.plan).await?;
-    let (name, spec) = (objects::name(&stored), BackupPlan::read(&stored).unwrap_or_default().spec);
+    let name = objects::name(&stored);
+    let spec = BackupPlan::read(&stored).unwrap_or_default().spec;
     if !spec.suspend {
         return print_escaped(&format!("{name} is not suspended\n"));
     }

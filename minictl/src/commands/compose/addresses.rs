@@ -40,7 +40,8 @@ pub fn checked_address(
 /// Whether a stored LoadBalancer gets a port that it lacked.
 pub fn gets_further_port(stored: &[Object], planned: &Object) -> bool {
     let Some(old) = find_same(stored, planned).filter(|old| old.kind_of() == Some(Kind::Service)) else { return false };
-    let (old, new) = (Service::of(old), Service::of(planned));
+    let old = Service::of(old);
+    let new = Service::of(planned);
     !old.status.load_balancer.ingress.is_empty()
         && new.spec.ports.iter().any(|port| old.spec.ports.iter().all(|known| known.name != port.name))
 }
@@ -52,14 +53,17 @@ pub async fn print_all(
     stored: &[Object],
     watched: &WatchedProject,
 ) -> Result<(), CliError> {
-    let (namespace, site_ports) = (&plan.namespace, SitePorts::of_cluster(&connection.client.servers()));
+    let namespace = &plan.namespace;
+    let site_ports = SitePorts::of_cluster(&connection.client.servers());
     let mut nodes = watched.pods.by_name.values().filter_map(|pod| Some(pod.as_pod()?.status().host_ip.as_str()));
     let node = nodes.find(|address| !address.is_empty()).unwrap_or("NODE");
     if choice.objects(plan).any(|planned| gets_further_port(stored, planned)) {
         sleep(OBJECTION_TIME).await;
     }
     let deadline = waiting::deadline(ADDRESS_WAIT);
-    let (mut failures, mut warnings, mut first_failed) = (Vec::new(), Vec::new(), None);
+    let mut failures = Vec::new();
+    let mut warnings = Vec::new();
+    let mut first_failed = None;
     for service in choice.services(plan) {
         let about = |why: &str| text::line(&format!("service {}: {why}", service.name)).into_owned();
         for entrance in &service.entrances {

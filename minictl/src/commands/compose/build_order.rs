@@ -13,7 +13,8 @@ pub fn of<'a>(
     all: &'a [PlannedService],
     needs_build: &dyn Fn(&PlannedService) -> bool,
 ) -> Result<Vec<&'a PlannedService>, CliError> {
-    let (mut ordered, mut seen) = (Vec::new(), BTreeSet::new());
+    let mut ordered = Vec::new();
+    let mut seen = BTreeSet::new();
     for &first in wanted {
         // Each service on the path waits for the next one.
         let mut path = Vec::from_iter(seen.insert(&first.image).then_some(first));

@@ -193,7 +193,9 @@ async fn until_pods_are_gone(
     is_chosen: impl Fn(&Object) -> bool,
     timeout: Duration,
 ) -> Result<(), CliError> {
-    let (query, mut line, mut left) = (stored::query(namespace), ProgressLine::default(), String::new());
+    let query = stored::query(namespace);
+    let mut line = ProgressLine::default();
+    let mut left = String::new();
     let gone = waiting::until_all(connection, Kind::Pod, &query, |pods| {
         // A pod without a controller is a user's copy, which nothing ends.
         let mut own = pods.by_name.values().filter(|pod| pod.meta().controller().is_some() && is_chosen(pod));

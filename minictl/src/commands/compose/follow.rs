@@ -85,7 +85,8 @@ impl ProjectWriter<'_> {
     }
 
     async fn apply_group(&self, group: &ServiceGroup<'_>, project: &WatchedProject) -> Result<AppliedGroup, CliError> {
-        let (mut needs, mut has_new_sources) = (Vec::new(), false);
+        let mut needs = Vec::new();
+        let mut has_new_sources = false;
         for object in &group.needs {
             let applied = self.apply(object).await?;
             has_new_sources |=
@@ -98,7 +99,8 @@ impl ProjectWriter<'_> {
         let mut workload = applied.object;
         // The cause of a failure may lie outside of the file, so the same release gets another try.
         if is_same && (self.is_forced || project.has_failed(&workload)) {
-            let (name, patch) = (&workload.meta().name, rollout::restart_patch(Kind::Deployment));
+            let name = &workload.meta().name;
+            let patch = rollout::restart_patch(Kind::Deployment);
             let patch = serde_json::json!({"spec": patch}).to_string();
             workload = self.connection.client.patch_object(Kind::Deployment, self.namespace, name, &patch).await?;
             print_progress!("{} restarted", objects::name(&workload));
@@ -159,7 +161,8 @@ impl ProjectWriter<'_> {
             line: ProgressLine::default(),
         };
         let mut applied: Vec<Option<(AppliedGroup, Instant)>> = groups.iter().map(|_| None).collect();
-        let (mut uploads, mut uploaded) = (FuturesUnordered::new(), BTreeSet::new());
+        let mut uploads = FuturesUnordered::new();
+        let mut uploaded = BTreeSet::new();
         let mut deadline = waiting::deadline(self.timeout);
         loop {
             let project = watched.borrow_and_update().clone();

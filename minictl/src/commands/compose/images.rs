@@ -125,7 +125,8 @@ pub async fn prepare(
     options: &ImageArgs,
 ) -> Result<PreparedImages, CliError> {
     // Several services may share an image that one of them builds.
-    let (mut services, mut names) = (Vec::from_iter(choice.services(plan)), BTreeSet::new());
+    let mut services = Vec::from_iter(choice.services(plan));
+    let mut names = BTreeSet::new();
     services.sort_by_key(|service| service.build.is_none());
     services.retain(|service| !service.image.contains('@') && names.insert(service.image.clone()));
     let names: Vec<&str> = services.iter().map(|service| service.image.as_str()).collect();
@@ -160,7 +161,8 @@ pub async fn prepare(
             may_load,
             loaded,
         };
-        let (name, hint) = (&service.name, "push the image to a registry, name it in `image`, and add --no-build");
+        let name = &service.name;
+        let hint = "push the image to a registry, name it in `image`, and add --no-build";
         match facts.origin() {
             ImageOrigin::Build => builds.push(service),
             ImageOrigin::Engine(local) => {
@@ -223,7 +225,8 @@ fn build(
     architectures: &BTreeSet<String>,
     all: &[PlannedService],
 ) -> Result<EngineImage, CliError> {
-    let (image, build) = (service.image.as_str(), service.build.clone().unwrap_or_default().value);
+    let image = service.image.as_str();
+    let build = service.build.clone().unwrap_or_default().value;
     let written = project.services.get(&service.name).and_then(|written| written.platform.as_ref());
     let own = version::architecture();
     let of_nodes = architectures.first().filter(|_| !architectures.contains(own)).map(|name| format!("linux/{name}"));

@@ -45,7 +45,8 @@ impl WatchedProject {
 
     /// The pods of a workload's newest revision that are not ending.
     pub fn pods_of<'a>(&'a self, workload: &'a Object) -> impl Iterator<Item = &'a Pod> {
-        let (meta, verdict) = (workload.meta(), ReleaseVerdict::of(workload.meta()));
+        let meta = workload.meta();
+        let verdict = ReleaseVerdict::of(workload.meta());
         self.all_pods().filter(move |pod| {
             let Some(owner) = pod.meta().controller().filter(|_| !pod.is_terminating()) else { return false };
             match &verdict {
@@ -190,7 +191,8 @@ pub fn before_apply(
 ) -> GroupStage {
     let mut open = Vec::new();
     for awaited in &group.waits_for {
-        let (title, stage) = (&groups[awaited.position].title, &stages[awaited.position]);
+        let title = &groups[awaited.position].title;
+        let stage = &stages[awaited.position];
         match stage {
             _ if stage.meets(awaited.condition) => {}
             _ if !stage.is_final() => open.push(title.as_str()),
@@ -212,7 +214,8 @@ pub fn before_apply(
 
 /// The stage of a group that was applied `waited` ago. For a Job, that is the time for which it has been blocked.
 pub fn after_apply(applied: &AppliedGroup, waited: Duration, project: &WatchedProject) -> GroupStage {
-    let (written, watched) = (applied.workload.meta(), project.workloads(applied.workload.kind_of()));
+    let written = applied.workload.meta();
+    let watched = project.workloads(applied.workload.kind_of());
     if watched.revision < written.resource_version.parse().unwrap_or(0) {
         return GroupStage::Starting("starts".to_owned());
     }
@@ -275,7 +278,8 @@ fn of_deployment(object: &Object, needs: &[Object], pods: &[&Pod], waited: Durat
         }
         // No controller judges the pods after a release has ended.
         UpdateProgress::Going(state) if is_released => repeated_failure(pods).unwrap_or_else(|| {
-            let (stage, deadline_s) = (under_way(pods, state), spec.progress_deadline_seconds().unsigned_abs());
+            let stage = under_way(pods, state);
+            let deadline_s = spec.progress_deadline_seconds().unsigned_abs();
             match waited.as_secs() < deadline_s {
                 true => stage,
                 false => GroupStage::Failed(format!("is not ready after {deadline_s} s: {}", stage.text())),

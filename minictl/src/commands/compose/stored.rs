@@ -72,7 +72,8 @@ async fn list_by(
 pub async fn remove(connection: &Connection, stored: &[&Object], timeout: Duration) -> Result<(), CliError> {
     let mut ending = Vec::new();
     for object in stored {
-        let (kind, meta) = (object.kind_of().unwrap_or(Kind::Custom), object.meta());
+        let kind = object.kind_of().unwrap_or(Kind::Custom);
+        let meta = object.meta();
         let only_this = DeleteOptions { uid: meta.uid.clone(), ..DeleteOptions::default() };
         match if_found(connection.client.delete_object(kind, &meta.namespace, &meta.name, &only_this).await)? {
             Some((_, false)) => ending.push((kind, object)),

@@ -106,10 +106,11 @@ fn named_services_bring_their_dependencies() {
 
 #[test]
 fn up_removes_only_what_the_file_has_lost() {
-    let (plain, tool) = ("web: {image: app}", "tool: {image: app, secrets: [key]}");
+    let plain = "web: {image: app}";
+    let tool = "tool: {image: app, secrets: [key]}";
     let inactive = "tool: {image: app, secrets: [key], profiles: [debug]}";
-    let (renamed, one_off) =
-        ("store: {image: db, volumes: ['data:/data']}", "web: {image: app, x-minipod: {one_off: true}}");
+    let renamed = "store: {image: db, volumes: ['data:/data']}";
+    let one_off = "web: {image: app, x-minipod: {one_off: true}}";
     let new_job = "migrate: {image: app2, depends_on: [db]}";
     // The files before and now, the named service, and the objects that are in the way, lost, and unused.
     for (before, now, service, expected) in [
@@ -122,7 +123,8 @@ fn up_removes_only_what_the_file_has_lost() {
         (&[plain], &[one_off], None, ["deployment/web", "", ""]),
         (&[DB, plain, tool], &[plain, inactive], None, ["", "deployment/db service/db", ""]),
     ] {
-        let (plan, stored) = (plan(now), stored_by(before));
+        let plan = plan(now);
+        let stored = stored_by(before);
         let choice = ServiceChoice::new(&plan, &Vec::from_iter(service.map(str::to_owned)), true);
         let changes = ProjectChanges::decide(&plan, &choice, &scope(now, &stored), false);
         let found = [&changes.in_the_way, &changes.lost, &changes.unused_claims].map(|objects| names(objects));
@@ -133,7 +135,8 @@ fn up_removes_only_what_the_file_has_lost() {
 #[test]
 fn a_job_runs_again_after_a_failure_or_by_force() {
     let plan = plan(&[DB, MIGRATE, WEB]);
-    let (choice, job) = (ServiceChoice::new(&plan, &[], true), named(&stored_by(&[DB, MIGRATE, WEB]), "job/migrate"));
+    let choice = ServiceChoice::new(&plan, &[], true);
+    let job = named(&stored_by(&[DB, MIGRATE, WEB]), "job/migrate");
     for (end, is_forced, expected) in
         [("Complete", false, ""), ("Failed", false, "job/migrate"), ("Complete", true, "job/migrate")]
     {
@@ -204,8 +207,8 @@ fn a_service_waits_for_the_condition_of_its_dependency() {
 fn a_service_waits_for_the_pods_of_a_removed_one_with_its_claim() {
     let plan = plan(&[DB]);
     let groups = ProjectChanges::decide(&plan, &ServiceChoice::new(&plan, &[], true), &first_up(), false).groups;
-    let (old, running) =
-        (pod("old", ("ReplicaSet", "old-1"), &json!({})), named(&stored_by(&["old: {image: a}"]), "deployment/old"));
+    let old = pod("old", ("ReplicaSet", "old-1"), &json!({}));
+    let running = named(&stored_by(&["old: {image: a}"]), "deployment/old");
     for (objects, expected) in [(vec![old.clone()], "Waiting"), (vec![old, running], "Due"), (vec![], "Due")] {
         assert_eq!(variant(&before_apply(&groups[0], &groups, &[GroupStage::Due], &watched(objects))), expected);
     }
@@ -218,7 +221,8 @@ fn a_deployment_has_the_stage_of_its_release() {
         &json!({"metadata": {"generation": 2}, "spec": {"replicas": 1}}),
     );
     let applied = AppliedGroup { workload: written.clone(), needs: Vec::new() };
-    let (running, no_image) = (json!({"running": {}}), json!({"waiting": {"reason": "ImagePullBackOff"}}));
+    let running = json!({"running": {}});
+    let no_image = json!({"waiting": {"reason": "ImagePullBackOff"}});
     let stopped = json!([{"type": "Sleeping", "status": "True", "reason": "Stopped", "lastTransitionTime": "2026-01-01T00:00:00Z", "message": ""}]);
     let none = json!([]);
     // The observed generation, and the numbers of all, the ready and the available pods.
@@ -267,7 +271,8 @@ fn in_release(service: &str, record: &Value, ready: i64) -> Object {
 
 #[test]
 fn a_released_service_that_breaks_fails_soon() {
-    let (running, crashes) = (json!({"running": {}}), json!({"waiting": {"reason": "CrashLoopBackOff"}}));
+    let running = json!({"running": {}});
+    let crashes = json!({"waiting": {"reason": "CrashLoopBackOff"}});
     for (phase, state, waited_s, expected, is_restarted) in [
         ("Released", &crashes, 0, "Failed", true),
         ("Released", &running, 69, "Started", false),
@@ -284,9 +289,11 @@ fn a_released_service_that_breaks_fails_soon() {
 
 #[test]
 fn up_waits_for_no_watch_that_could_undo_nothing() {
-    let (plain, rollback) = ("db: {image: db}", "db: {image: db, volumes: [/data], x-minipod: {rollback: true}}");
+    let plain = "db: {image: db}";
+    let rollback = "db: {image: db, volumes: [/data], x-minipod: {rollback: true}}";
     let monitored = "db: {image: db, deploy: {update_config: {monitor: 9s}}}";
-    let (probe, none) = (json!({"exec": {"command": ["true"]}}), Value::Null);
+    let probe = json!({"exec": {"command": ["true"]}});
+    let none = Value::Null;
     // The stage in this `up`, and in the next one.
     for (service, stable, probe, restarts, expected) in [
         (plain, "", &probe, 0, ["Done", "Waiting"]),

@@ -60,7 +60,8 @@ pub struct ComposeUpArgs {
 
 pub async fn run(connection: &Connection, project: ComposeOptions, options: &ComposeUpArgs) -> Result<(), CliError> {
     let (project, unpinned) = project::read(&ComposeOptions { services: options.services.clone(), ..project })?;
-    let (namespace, timeout) = (unpinned.namespace.as_str(), options.wait_timeout);
+    let namespace = unpinned.namespace.as_str();
+    let timeout = options.wait_timeout;
     let choice = ServiceChoice::new(&unpinned, &options.services, !options.no_deps);
     let is_planned = |kind| unpinned.objects.iter().any(|planned| planned.object.kind_of() == Some(kind));
     let (stored, autoscaled) =
@@ -172,7 +173,8 @@ async fn check_names(
     choice: &ServiceChoice,
     stored: &[Object],
 ) -> Result<(), CliError> {
-    let (client, namespace) = (&connection.client, &plan.namespace);
+    let client = &connection.client;
+    let namespace = &plan.namespace;
     let mut missing = Vec::new();
     let used = plan.external_objects.iter().filter(|external| !external.services.is_empty());
     for external in used.filter(|external| choice.needs(&external.services)) {
@@ -185,7 +187,8 @@ async fn check_names(
     }
     let mut foreign = Vec::new();
     for object in choice.objects(plan).filter(namespaced) {
-        let (kind, name) = (object.kind_of().unwrap_or(Kind::Custom), objects::name(object));
+        let kind = object.kind_of().unwrap_or(Kind::Custom);
+        let name = objects::name(object);
         match find_same(stored, object) {
             Some(own) if own.meta().deletion_timestamp.is_some() => {
                 let hint = format!("run `up` again when it is gone; see: minictl why {name} -n {namespace}");
@@ -261,7 +264,8 @@ async fn check_stages(
     stages: &[GroupStage],
     watched: &WatchedProject,
 ) -> Result<(), CliError> {
-    let (mut lines, mut first) = (Vec::new(), None);
+    let mut lines = Vec::new();
+    let mut first = None;
     for (group, stage) in groups.iter().zip(stages) {
         if let GroupStage::Failed(why) = stage {
             lines.push(text::line(&format!("service {}: {why}", group.title)).into_owned());

@@ -67,7 +67,8 @@ pub async fn run(connection: &Connection, wanted: &NewLogin, format: Option<Simp
 }
 
 fn request(connection: &Connection, name: &str, lifetime: Duration) -> CreateTokenRequest {
-    let (namespace, name) = (connection.namespace.clone(), name.to_owned());
+    let namespace = connection.namespace.clone();
+    let name = name.to_owned();
     CreateTokenRequest { namespace, name, expiration_seconds: seconds(lifetime), ..CreateTokenRequest::default() }
 }
 
@@ -131,7 +132,8 @@ async fn kubeconfig(connection: &Connection, options: &KubeconfigArgs) -> Result
     }
     let issued = client.create_token(&request(connection, &options.name, options.duration)).await?;
     let authority = authority(connection).await?;
-    let (name, end) = (&options.name, issued.expires.unwrap_or_default());
+    let name = &options.name;
+    let end = issued.expires.unwrap_or_default();
     print_stderr!("the login ends at {end}, or with: minictl delete serviceaccount {name} -n {namespace}");
     Ok(Kubeconfig::with_token(&servers, &authority, name, issued.token, namespace).to_yaml())
 }

@@ -94,7 +94,8 @@ pub async fn run(connection: &Connection, options: &CreateArgs) -> Result<(), Cl
     objects.iter().for_each(manifests::warn);
     let all = objects.len();
     let mut printer = Printer { format: options.output, dry_run: options.dry_run.is_on(), has_printed: false };
-    let (mut errors, mut catalog) = (Vec::new(), Catalog::default());
+    let mut errors = Vec::new();
+    let mut catalog = Catalog::default();
     for group in manifests::creation_groups(objects) {
         // A group of several objects consists of pods, which one call can create. That call returns only names, so it
         // is used only if the output format shows nothing but names.

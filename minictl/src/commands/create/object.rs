@@ -152,7 +152,8 @@ fn data(values: &ValuesArgs) -> Result<Data, CliError> {
         found.extend(files(source)?);
     }
     for path in &values.from_env_file {
-        let (text, place) = (encoding::read(path)?, path.display().to_string());
+        let text = encoding::read(path)?;
+        let place = path.display().to_string();
         for line in text.lines().map(str::trim_start).filter(|line| !line.is_empty() && !line.starts_with('#')) {
             found.push(if line.contains('=') { split(&place, line)? } else { inherited(&place, line.trim_end()) });
         }

@@ -37,7 +37,9 @@ pub async fn run(connection: &Connection, options: &DebugArgs) -> Result<(), Cli
         return Ok(());
     }
     let started = wait_for_start(connection, &pod, &container, options.quiet).await?;
-    let (stdin, tty, is_quiet) = (options.stdin, options.tty, options.quiet);
+    let stdin = options.stdin;
+    let tty = options.tty;
+    let is_quiet = options.quiet;
     let how = AttachOptions { stdin, tty, from_start: true, is_quiet };
     let outcome = streams::attach(connection, &started, &container, how).await;
     if !matches!(outcome, Err(CliError::Client(_))) {
@@ -95,7 +97,8 @@ async fn in_copy(connection: &Connection, copy: &str, options: &DebugArgs) -> Re
 async fn on_node(connection: &Connection, node: &str, options: &DebugArgs) -> Result<(String, String), CliError> {
     let node: Node = connection.client.get("", node).await?;
     let pod = pods::on_node(node.name(), &connection.namespace, options, &generated_name("node-debugger-"))?;
-    let (name, container) = (pod.name().to_owned(), pod.spec().containers.first().map(|first| first.name.clone()));
+    let name = pod.name().to_owned();
+    let container = pod.spec().containers.first().map(|first| first.name.clone());
     connection.client.create(pod).await?;
     if !options.quiet {
         let node = text::line(node.name());

@@ -151,7 +151,8 @@ pub async fn sidecar(stage: &Stage) -> Result<(), CliError> {
         let ended = ended_state(status_of(&done, name)?)?;
         Some((ended.started_at?.unix_ms(), ended.finished_at?.unix_ms()))
     };
-    let (app, collector) = (times("app"), times("log-collector"));
+    let app = times("app");
+    let collector = times("log-collector");
     let around =
         matches!((app, collector), (Some(app), Some(collector)) if collector.0 <= app.0 && collector.1 >= app.1);
     stage.prove(

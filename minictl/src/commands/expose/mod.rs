@@ -148,7 +148,8 @@ async fn perform(connection: &Connection, write: Write, dry_run: DryRun) -> Resu
         Write::Update(_) => "configured",
         Write::Keep(_) => "unchanged",
     };
-    let (client, is_sent) = (&connection.client, dry_run != DryRun::Client);
+    let client = &connection.client;
+    let is_sent = dry_run != DryRun::Client;
     let object = match write {
         Write::Create(new) if is_sent => client.create_object(new, dry_run.is_on()).await?,
         Write::Update(new) if is_sent => client.update_object(new, dry_run.is_on()).await?,

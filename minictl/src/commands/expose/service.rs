@@ -105,7 +105,8 @@ impl<'a> ExposedPods<'a> {
         if !selector.is_empty() && selector.iter().all(|(key, value)| labels.get(key) == Some(value)) {
             return Ok(());
         }
-        let (service, pods) = (objects::name(service), objects::name(self.object));
+        let service = objects::name(service);
+        let pods = objects::name(self.object);
         let message = format!("{service} exists, and does not select the pods of {pods}");
         Err(CliError::failed(message, "make another Service for them: --name NAME"))
     }

@@ -40,7 +40,8 @@ pub async fn run(connection: &Connection, options: &GetArgs) -> Result<(), CliEr
     if options.output_watch_events {
         return Err(CliError::usage("--output-watch-events is about changes", "add -w, or --watch-only"));
     }
-    let (mut found, mut missing) = (Vec::new(), Vec::new());
+    let mut found = Vec::new();
+    let mut missing = Vec::new();
     for target in &targets {
         if target.names.is_empty() {
             let query = options.target.select.query(connection, target.kind);

@@ -39,13 +39,15 @@ fn compare(left: Option<&Value>, right: Option<&Value>) -> Ordering {
 fn compare_naturally(left: &str, right: &str) -> Ordering {
     let (mut left, mut right) = (left, right);
     loop {
-        let (a, b) = (piece(&mut left), piece(&mut right));
+        let a = piece(&mut left);
+        let b = piece(&mut right);
         if a.is_empty() || b.is_empty() {
             return a.len().cmp(&b.len());
         }
         let digits = |text: &str| text.starts_with(|c: char| c.is_ascii_digit());
         let order = if digits(a) && digits(b) {
-            let (a, b) = (a.trim_start_matches('0'), b.trim_start_matches('0'));
+            let a = a.trim_start_matches('0');
+            let b = b.trim_start_matches('0');
             a.len().cmp(&b.len()).then_with(|| a.cmp(b))
         } else {
             a.cmp(b)

@@ -63,7 +63,9 @@ impl ListedArchive {
             content = Arc::clone(&original);
             BTreeMap::from([(String::new(), 0..original_bytes)])
         });
-        let (mut files, mut blobs, mut by_start) = (Vec::new(), BTreeMap::new(), BTreeMap::<u64, String>::new());
+        let mut files = Vec::new();
+        let mut blobs = BTreeMap::new();
+        let mut by_start = BTreeMap::<u64, String>::new();
         for (path, place) in places {
             // Several links may lead to one large layer.
             let known = by_start.get(&place.start).cloned();
@@ -154,7 +156,8 @@ fn inflater(mut file: &File) -> io::Result<Option<Box<dyn Read + '_>>> {
 fn image_files(mut file: &File) -> io::Result<Option<BTreeMap<String, Range<u64>>>> {
     let length = file.metadata()?.len();
     file.rewind()?;
-    let (mut files, mut links) = (BTreeMap::new(), Vec::new());
+    let mut files = BTreeMap::new();
+    let mut links = Vec::new();
     for entry in tar::Archive::new(file).entries_with_seek()? {
         let Ok(entry) = entry else { return Ok(None) };
         let place = entry.raw_file_position()..entry.raw_file_position().saturating_add(entry.size());

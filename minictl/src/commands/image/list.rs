@@ -26,7 +26,8 @@ pub struct ListArgs {
 
 /// Scripts read the table of the nodes on standard output, so the table of the copies follows on standard error.
 pub async fn run(connection: &Connection, options: &ListArgs) -> Result<(), CliError> {
-    let (client, nodes) = (&connection.client, &options.nodes);
+    let client = &connection.client;
+    let nodes = &options.nodes;
     let away = loaded_images::away_nodes(client).await;
     if options.copies {
         let listed = client.list_objects(Kind::ClusterImage, &Query::all()).await?.items;

@@ -61,7 +61,8 @@ struct ClusterLoad {
 /// Loads the archive, and prints the images that the nodes have got.
 pub async fn run(connection: &Connection, options: &LoadArgs) -> Result<(), CliError> {
     let LoadArgs { file, nodes, name, entrypoint } = options;
-    let (name, entrypoint) = (name.clone(), entrypoint.clone());
+    let name = name.clone();
+    let entrypoint = entrypoint.clone();
     let results = if nodes.is_empty() {
         let start = ClusterImageLoadStart { name, entrypoint, ..Default::default() };
         let loaded = load_for_cluster(&connection.client, ArchiveSource::Path(file.clone()), start).await;

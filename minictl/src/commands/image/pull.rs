@@ -33,7 +33,9 @@ pub async fn run(connection: &Connection, options: &PullArgs) -> Result<(), CliE
         request.secret = connection.client.get::<Secret>(&connection.namespace, name).await?.data;
     }
     let mut pull = connection.client.pull_image(request).await?;
-    let (mut under_way, mut pulled, mut table) = (BTreeMap::new(), BTreeMap::new(), ImageTable::default());
+    let mut under_way = BTreeMap::new();
+    let mut pulled = BTreeMap::new();
+    let mut table = ImageTable::default();
     let mut progress = ProgressLine::default();
     while let Some(ImagePullNews { node, news }) = pull.next().await? {
         match news {

@@ -107,7 +107,8 @@ fn names(nodes: &[Node], test: fn(&Node) -> bool) -> Vec<&str> {
 /// The nodes that a plain network would cut off. An absent node counts too, because it returns with its address.
 fn losses(nodes: &[Node], survey: &Survey<'_>) -> Vec<String> {
     let mut lines = Vec::new();
-    let (behind_nat, ipv6) = (names(nodes, network::is_behind_nat), names(nodes, network::has_ipv6_address));
+    let behind_nat = names(nodes, network::is_behind_nat);
+    let ipv6 = names(nodes, network::has_ipv6_address);
     for (lost, reason) in [(behind_nat, "behind NAT"), (ipv6, "at an IPv6 address")] {
         if !lost.is_empty() && nodes.len() > 1 {
             lines.push(format!("a plain network cannot reach {} {reason}", listed(&lost)));

@@ -103,7 +103,8 @@ async fn listen(addresses: &[ListenAddress], mut port: u16) -> Result<Vec<TcpLis
             ListenAddress::Localhost => (&[IpAddr::V4(Ipv4Addr::LOCALHOST), IpAddr::V6(Ipv6Addr::LOCALHOST)], false),
             ListenAddress::Ip(address) => (std::slice::from_ref(address), true),
         };
-        let (mut failure, before) = (None, listeners.len());
+        let mut failure = None;
+        let before = listeners.len();
         for address in these {
             let address = SocketAddr::new(*address, port);
             match TcpListener::bind(address).await {
@@ -151,7 +152,9 @@ async fn serve(
             }
         };
         for (stream, index) in waiting.drain(..) {
-            let (client, open, port) = (connection.client.clone(), open.clone(), ports[index].1.into());
+            let client = connection.client.clone();
+            let open = open.clone();
+            let port = ports[index].1.into();
             let start = PortStart { namespace: connection.namespace.clone(), pod: pod.name().to_owned(), port };
             tokio::spawn(async move {
                 let _open = open;

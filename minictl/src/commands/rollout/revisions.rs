@@ -139,7 +139,8 @@ fn sidecar_target(Sidecar { status, .. }: &Sidecar, wanted: Option<i64>) -> Opti
 
 pub async fn undo(connection: &Connection, workload: &OneObjectArgs, wanted: Option<i64>) -> Result<(), CliError> {
     let (kind, object) = workload.get(connection, &KINDS).await?;
-    let (name, sidecar) = (objects::name(&object), objects::sidecar(&object)?);
+    let name = objects::name(&object);
+    let sidecar = objects::sidecar(&object)?;
     let wanted = wanted.filter(|number| *number != 0);
     let found = match &sidecar {
         Some(sidecar) => sidecar_target(sidecar, wanted),

@@ -28,7 +28,8 @@ pub async fn run(
     timeout: Duration,
 ) -> Result<(), CliError> {
     let (kind, object) = workload.get(connection, &KINDS).await?;
-    let (name, meta) = (objects::name(&object), object.meta());
+    let name = objects::name(&object);
+    let meta = object.meta();
     let hint = format!("see: minictl why {}", sidecar::in_namespace(&name, &meta.namespace));
     let is_sidecar = sidecars::KINDS.contains(&kind);
     let error = |why: &str, hint: &str| match is_sidecar || is_guarded(meta) {

@@ -48,7 +48,9 @@ impl StoreTlsArgs {
     /// Reads the files. `None` if the command line names none.
     pub fn load(&self) -> Result<Option<PeerTls>, CliError> {
         let flags = ["--store-cert", "--store-key", "--store-cacert"];
-        let (cert, key, ca) = (self.store_cert.clone(), self.store_key.clone(), self.store_cacert.clone());
+        let cert = self.store_cert.clone();
+        let key = self.store_key.clone();
+        let ca = self.store_cacert.clone();
         let files = TlsFiles::from_three(flags, cert, key, ca).map_err(RemoteError::from)?;
         Ok(files.as_ref().map(PeerTls::load).transpose().map_err(RemoteError::from)?)
     }

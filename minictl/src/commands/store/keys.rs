@@ -79,7 +79,8 @@ async fn export(args: &ConnectionArgs, snapshot: &Path) -> Result<String, CliErr
 
 /// Copies the snapshot's keys into a restored data directory, or warns that they are missing.
 pub fn restore(snapshot: &Path, data_dir: &Path) -> Result<(), CliError> {
-    let (file, dir) = (keys_file(snapshot), data_dir.join("pki"));
+    let file = keys_file(snapshot);
+    let dir = data_dir.join("pki");
     let target = dir.join(BACKUP);
     let rotated = snapshot.with_added_extension("rotated-keys");
 
@@ -95,7 +96,9 @@ pub fn restore(snapshot: &Path, data_dir: &Path) -> Result<(), CliError> {
              --secrets-key as before"
         );
     } else if contains(snapshot, AUTHORITY)? {
-        let (file, target, dir) = (file.display(), target.display(), dir.display());
+        let file = file.display();
+        let target = target.display();
+        let dir = dir.display();
         print_warning!(
             "{file} is missing, and Secrets and logins need the cluster's keys: copy that file to {target}, or \
             {FILES} into {dir}"

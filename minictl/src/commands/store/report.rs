@@ -191,7 +191,9 @@ mod tests {
     }
 
     fn status(leader_id: u64, term: u64) -> StoreMemberStatus {
-        let (size_bytes, used_bytes, quota_bytes) = (64 << 20, 3 << 20, 2 << 30);
+        let size_bytes = 64 << 20;
+        let used_bytes = 3 << 20;
+        let quota_bytes = 2 << 30;
         let version = "3.5.13+minipod".to_owned();
         StoreMemberStatus {
             leader_id,

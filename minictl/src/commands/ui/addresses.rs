@@ -36,7 +36,8 @@ impl ObjectSummary for ServiceSummary {
         let (Service { spec, status, .. }, meta) = (Service::of(&object), object.meta());
         let balancer = status.load_balancer.ingress.first();
         let host = balancer.map(|balancer| if balancer.ip.is_empty() { &balancer.hostname } else { &balancer.ip });
-        let (mut outer, mut inner) = (Vec::new(), Vec::new());
+        let mut outer = Vec::new();
+        let mut inner = Vec::new();
         for port in &spec.ports {
             let is_tcp = port.protocol == Protocol::TCP;
             let protocol = if is_tcp { String::new() } else { format!(" ({})", port.protocol) };
@@ -79,7 +80,8 @@ struct HostRoute {
 
 impl ObjectSummary for HostRoutes {
     fn of(object: Object) -> Option<HostRoutes> {
-        let (spec, mut routes) = (Ingress::of(&object).spec, Vec::new());
+        let spec = Ingress::of(&object).spec;
+        let mut routes = Vec::new();
         for rule in &spec.rules {
             routes.extend(
                 rule.http()

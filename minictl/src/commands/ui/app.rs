@@ -83,7 +83,8 @@ async fn explain(connection: Connection, app: AppName) -> Result<String, CliErro
 }
 
 async fn addresses(look: &ViewSources<'_>, connection: &Connection, app: &AppSummary) -> ViewPart<Vec<AppAddress>> {
-    let (boards, namespace) = (look.boards, &connection.namespace);
+    let boards = look.boards;
+    let namespace = &connection.namespace;
     let (services, ingresses, http_routes) = tokio::join!(
         look.objects(&boards.services, Kind::Service),
         look.objects(&boards.ingresses, Kind::Ingress),
@@ -161,7 +162,8 @@ async fn claim_facts(
 ) -> AppClaim {
     let mut measured = None;
     if is_measured {
-        let (connection, own) = (connection.clone(), Rc::clone(claim));
+        let connection = connection.clone();
+        let own = Rc::clone(claim);
         let call = async move { Ok(why_claims::measure(&connection, &own).await) };
         let answer = look.boards.claim_sizes.ask(claim.uid().to_owned(), CallPace::RARE, call).await;
         measured = answer.value.and_then(|size| Option::clone(&size));

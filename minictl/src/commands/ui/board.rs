@@ -189,7 +189,8 @@ pub type SummaryTable<T> = BTreeMap<String, Rc<T>>;
 impl<T: ObjectSummary> AnswerBoard<SummaryTable<T>> {
     /// The objects of a kind in a namespace, or in all for an empty name. A watch keeps them up to date.
     pub async fn watch(&self, client: &Client, kind: Kind, namespace: &str) -> LastAnswer<SummaryTable<T>> {
-        let (client, query) = (client.clone(), Query::namespace(namespace));
+        let client = client.clone();
+        let query = Query::namespace(namespace);
         let task = move |answer: watch::Sender<LastAnswer<SummaryTable<T>>>| async move {
             if let Err(error) = follow(&client, kind, &query, &answer).await {
                 answer.send_modify(|last| last.failure = Some(CliError::from(error).into()));

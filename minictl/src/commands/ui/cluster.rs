@@ -108,7 +108,8 @@ async fn measure(look: &ViewSources<'_>, kind: Kind, count: usize) -> Rc<UsageRe
 
 /// Fails if the API server says that the namespace does not exist. A login may lack the right to ask.
 async fn check_namespace(look: &ViewSources<'_>, namespace: &str) -> Result<(), PageNotice> {
-    let (client, name) = (look.sources.connection.client.clone(), namespace.to_owned());
+    let client = look.sources.connection.client.clone();
+    let name = namespace.to_owned();
     let call = async move {
         match client.get_object(Kind::Namespace, "", &name).await {
             Err(error) if error.is_not_found() => Ok(false),

@@ -79,7 +79,8 @@ pub async fn run(connection: &Connection, args: &ConnectionArgs, options: &UiArg
     print_address()?;
     print_stderr!("Enter prints a new address. Ctrl-C ends the page.");
 
-    let (mut enters, mut sweeps) = (read_enters(), tokio::time::interval(SWEEP_INTERVAL));
+    let mut enters = read_enters();
+    let mut sweeps = tokio::time::interval(SWEEP_INTERVAL);
     let serving = async {
         tokio::task::spawn_local(Rc::clone(&server).accept_all(listener));
         loop {

@@ -34,7 +34,8 @@ pub async fn view(
     container: &str,
     is_previous: bool,
 ) -> Result<PodView, PageNotice> {
-    let (connection, subject) = (look.sources.connection.in_namespace(namespace), format!("pod {namespace}/{name}"));
+    let connection = look.sources.connection.in_namespace(namespace);
+    let subject = format!("pod {namespace}/{name}");
     let read = look.boards.pod.ask(subject.clone(), CallPace::QUICK, read_pod(connection.clone(), name.to_owned()));
     let (pod, workloads) = tokio::join!(read, look.workloads_by_kind());
     let apps = AppIndex::new(workloads.iter().flat_map(|(_, part)| items_of(part)));
@@ -69,10 +70,14 @@ async fn present_pod(
     if request.container.is_empty() {
         request.container = pod.default_container().to_owned();
     }
-    let (boards, uid, histories) = (look.boards, pod.uid(), &look.sources.histories);
-    let (timeline_connection, timeline_pod) = (connection.clone(), Rc::clone(&pod));
+    let boards = look.boards;
+    let uid = pod.uid();
+    let histories = &look.sources.histories;
+    let timeline_connection = connection.clone();
+    let timeline_pod = Rc::clone(&pod);
     let read_timeline = async move { recorded(&timeline_connection, &timeline_pod).await };
-    let (client, log_request) = (connection.client.clone(), request.clone());
+    let client = connection.client.clone();
+    let log_request = request.clone();
     let read_log = async move { end_of(client.logs(log_request).await).await };
     let (why, recorded, usage, log) = tokio::join!(
         look.why(uid.to_owned(), CallPace::SLOW, explain(connection.clone(), Rc::clone(&pod))),
@@ -179,7 +184,8 @@ async fn log(
 
 /// The request's own limit of bytes would cut off the newest lines.
 async fn end_of(logs: Result<Logs, ClientError>) -> Result<String, CliError> {
-    let (mut logs, mut end) = (logs?, Vec::new());
+    let mut logs = logs?;
+    let mut end = Vec::new();
     while let Some(piece) = logs.next().await? {
         end.extend_from_slice(&piece);
         end.drain(..end.len().saturating_sub(LOG_BYTES));
@@ -207,7 +213,9 @@ async fn gone_pod(
     if request.container.is_empty() {
         request.container = pod.container("").map(|container| container.name.clone()).unwrap_or_default();
     }
-    let (client, log_pod, log_request) = (look.sources.connection.client.clone(), pod.clone(), request.clone());
+    let client = look.sources.connection.client.clone();
+    let log_pod = pod.clone();
+    let log_request = request.clone();
     let read_log = async move { end_of(client.gone_pod_logs(&log_pod, log_request).await).await };
     let containers = pod.containers.iter().map(|container| ContainerCard {
         name: container.name.clone(),

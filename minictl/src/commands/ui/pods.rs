@@ -160,7 +160,8 @@ pub struct UsageHistories(RefCell<VecDeque<(String, VecDeque<UsageSample>)>>);
 
 impl UsageHistories {
     pub fn add(&self, pod_uid: &str, container: &str, sample: UsageSample) {
-        let (key, mut all) = (format!("{pod_uid}/{container}"), self.0.borrow_mut());
+        let key = format!("{pod_uid}/{container}");
+        let mut all = self.0.borrow_mut();
         let known = all.iter().position(|(other, _)| *other == key).and_then(|index| all.remove(index));
         let mut samples = known.map(|(_, samples)| samples).unwrap_or_default();
         push_within(&mut samples, sample, MAX_SAMPLES);
@@ -168,7 +169,8 @@ impl UsageHistories {
     }
 
     pub fn of(&self, pod_uid: &str, container: &str) -> Vec<UsageSample> {
-        let (key, all) = (format!("{pod_uid}/{container}"), self.0.borrow());
+        let key = format!("{pod_uid}/{container}");
+        let all = self.0.borrow();
         all.iter().filter(|(other, _)| *other == key).flat_map(|(_, samples)| samples).copied().collect()
     }
 }
@@ -188,7 +190,8 @@ mod tests {
 
     #[test]
     fn a_pod_is_good_only_while_it_is_ready() {
-        let (runs, crashes) = (json!({"running": {}}), json!({"waiting": {"reason": "CrashLoopBackOff"}}));
+        let runs = json!({"running": {}});
+        let crashes = json!({"waiting": {"reason": "CrashLoopBackOff"}});
         for (phase, ready, state, health, text) in [
             ("Running", "True", runs.clone(), Health::Good, "Running"),
             ("Running", "False", runs, Health::Warning, "Running, not ready"),

@@ -11,7 +11,8 @@ use crate::view::age;
 
 /// The rows in the order of the list. The problem of a workload or of a claim leads to its app.
 pub fn rows(list: &ProblemList, apps: &AppIndex<'_>) -> Vec<ProblemRow> {
-    let (now, claim_users) = (list.now.unwrap_or_default(), apps.claim_users());
+    let now = list.now.unwrap_or_default();
+    let claim_users = apps.claim_users();
     let mut rows = Vec::new();
     for problem in &list.problems {
         let Problem { namespace, name, .. } = problem;

@@ -25,7 +25,8 @@ pub struct RevisionSummary {
 
 impl RevisionSummary {
     pub fn new(workload: &Object) -> RevisionSummary {
-        let (meta, pod) = (workload.meta(), templates::pod_of(workload).unwrap_or_default());
+        let meta = workload.meta();
+        let pod = templates::pod_of(workload).unwrap_or_default();
         let is_set = workload.kind_of() == Some(Kind::ReplicaSet);
         RevisionSummary {
             name: meta.name.clone(),
@@ -45,7 +46,8 @@ impl RevisionSummary {
 
 /// The earlier revisions that still serve come first. The cause of a failure is in the answer of `why`.
 pub fn facts(app: &Object, mut revisions: Vec<&RevisionSummary>) -> Vec<TitledFact> {
-    let (newest, verdict) = (RevisionSummary::new(app), ReleaseVerdict::of(app.meta()));
+    let newest = RevisionSummary::new(app);
+    let verdict = ReleaseVerdict::of(app.meta());
     let failure = verdict.as_ref().filter(|verdict| verdict.phase.has_failed());
     let progress = app.kind_of().filter(|kind| ROLLING_KINDS.contains(kind)).map(|_| progress::of(app));
     // The good revision of a sleeping app has no pods.

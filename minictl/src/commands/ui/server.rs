@@ -103,7 +103,8 @@ impl PageServer {
             return response(refusal.status(), TEXT, refusal.text());
         }
         let bearer = request.headers().get(AUTHORIZATION).and_then(|value| value.as_bytes().strip_prefix(b"Bearer "));
-        let (secret, path) = (bearer.unwrap_or_default(), request.uri().path());
+        let secret = bearer.unwrap_or_default();
+        let path = request.uri().path();
         match (path, path.strip_prefix("/view")) {
             ("/" | "/app" | "/pod", _) => response(StatusCode::OK, HTML, minipod_page::shell()),
             ("/style.css", _) => response(StatusCode::OK, "text/css; charset=utf-8", minipod_page::STYLE),

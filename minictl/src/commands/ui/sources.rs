@@ -151,7 +151,8 @@ impl PageSources {
 
     /// A watch stays open and silent when its login expires or its server hangs. So each view makes one small call.
     async fn frame(&self) -> PageFrame {
-        let (client, answered_ms) = (self.connection.client.clone(), Rc::clone(&self.answered_ms));
+        let client = self.connection.client.clone();
+        let answered_ms = Rc::clone(&self.answered_ms);
         let call = async move { user_name(&client).await.inspect(|_| answered_ms.set(boot_ms())) };
         let answer = self.boards.user.ask(String::new(), CallPace::QUICK, call).await;
         let silence_s = i64::try_from(boot_ms().saturating_sub(self.answered_ms.get()) / 1_000).unwrap_or(i64::MAX);
@@ -342,7 +343,8 @@ mod tests {
 
     #[test]
     fn an_old_answer_shows_only_under_the_warning_of_an_outage() {
-        let (shown, failed) = (ViewPart::Shown(Rc::new(1)), ViewPart::Failed("why".to_owned()));
+        let shown = ViewPart::Shown(Rc::new(1));
+        let failed = ViewPart::Failed("why".to_owned());
         for (value, is_denied, has_outage, expected) in [
             (None, None, false, ViewPart::Loading),
             (Some(1), None, false, shown.clone()),

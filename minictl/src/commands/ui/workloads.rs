@@ -60,7 +60,8 @@ pub struct AppSummary {
 
 impl ObjectSummary for WorkloadSummary {
     fn of(object: Object) -> Option<WorkloadSummary> {
-        let (kind, meta) = (object.kind_of()?, object.meta());
+        let kind = object.kind_of()?;
+        let meta = object.meta();
         let name = WorkloadName { namespace: meta.namespace.clone(), kind, name: meta.name.clone() };
         let owner = WorkloadName::owner_of(meta);
         let revision = (kind == Kind::ReplicaSet && owner.is_some()).then(|| RevisionSummary::new(&object));

@@ -146,7 +146,8 @@ fn object_condition(condition: &Condition) -> ([&String; 4], Option<Time>) {
 /// Describes a pod with its events.
 pub fn pod(pod: &Pod, events: &[Event], now: Time) -> String {
     let mut page = Page::begin(pod.meta(), now);
-    let (spec, status) = (pod.spec(), pod.status());
+    let spec = pod.spec();
+    let status = pod.status();
     page.field("UID", pod.uid());
     let address = Some(&status.host_ip).filter(|address| !address.is_empty());
     let address = address.map(|address| format!("/{address}")).unwrap_or_default();
@@ -363,7 +364,8 @@ fn node_pods(page: &mut Page, pods: &[Pod], now: Time) {
 /// Describes a disruption budget with its events.
 pub fn budget(budget: &PodDisruptionBudget, events: &[Event], now: Time) -> String {
     let mut page = Page::begin(budget.meta(), now);
-    let (spec, status) = (budget.spec(), budget.status.clone().unwrap_or_default());
+    let spec = budget.spec();
+    let status = budget.status.clone().unwrap_or_default();
     for (name, amount) in [("Min available", &spec.min_available), ("Max unavailable", &spec.max_unavailable)] {
         if let Some(amount) = amount {
             page.field(name, &amount.to_string());
@@ -448,7 +450,8 @@ mod tests {
             let (objects, expected) = case.split_once("\n-----\n").expect("objects and text");
             let objects: Vec<Object> = manifest::parse(objects).unwrap_or_else(|problems| panic!("{problems}\n{case}"));
             let now = Time::from_unix(1_790_000_000, 0);
-            let (mut pods, mut events) = (Vec::new(), Vec::new());
+            let mut pods = Vec::new();
+            let mut events = Vec::new();
             for object in &objects {
                 match &object.kind {
                     Some(object::Kind::Pod(pod)) => pods.push(pod.clone()),

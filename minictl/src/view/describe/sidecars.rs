@@ -9,7 +9,8 @@ use crate::view::table::Table;
 
 /// Describes a Sidecar or a ClusterSidecar with its events. Of its files the page shows only the sizes.
 pub fn sidecar(sidecar: &Sidecar, events: &[Event], now: Time) -> String {
-    let (mut page, spec) = (Page::begin(&sidecar.metadata, now), &sidecar.spec);
+    let mut page = Page::begin(&sidecar.metadata, now);
+    let spec = &sidecar.spec;
     page.field("Selector", labels(spec.selector.as_ref()).as_deref().unwrap_or("<all>"));
     if sidecar.metadata.namespace.is_empty() {
         let namespaces = labels(spec.namespace_selector.as_ref());

@@ -25,7 +25,9 @@ fn node(notation: &str) -> Node {
     if stage > Some(EncryptionStage::Off) {
         network.implementation = "kernel".to_owned();
     }
-    let (mut ready, mut is_cut_off, mut address) = ("True", "False", "192.0.2.1");
+    let mut ready = "True";
+    let mut is_cut_off = "False";
+    let mut address = "192.0.2.1";
     for word in words {
         match (word, word.split_once('=')) {
             ("nat", _) => network.is_behind_nat = true,

@@ -66,7 +66,8 @@ pub struct Survey<'a> {
 impl<'a> Survey<'a> {
     /// `nodes` are all nodes of the cluster.
     pub fn new(nodes: impl IntoIterator<Item = &'a Node>) -> Survey<'a> {
-        let (mut survey, mut keys) = (Survey::default(), BTreeSet::new());
+        let mut survey = Survey::default();
+        let mut keys = BTreeSet::new();
         for node in nodes {
             survey.count += 1;
             survey.shared_keys.extend(key_of(node).filter(|key| !keys.insert(*key)));

@@ -121,7 +121,8 @@ impl Survey<'_> {
         }
         let mut remarks = Vec::new();
         for ((shape, cause), others) in groups {
-            let (name, ends) = (node.name(), listed(&others));
+            let name = node.name();
+            let ends = listed(&others);
             let why = cause.map(|cause| self.advice(node, &others, shape, cause)).unwrap_or_default();
             let text = match shape {
                 Shape::Broken => format!("node {name} has no working path to {ends}: {why}"),

@@ -27,7 +27,8 @@ pub fn page(stage: EncryptionStage, nodes: &[Node]) -> String {
             Some(network) => (network.implementation.as_str(), network.port.to_string()),
         };
         let [nat, relay] = [is_behind_nat(node), is_relay(node)].map(|holds| if holds { "yes" } else { "no" });
-        let (stage, paths) = (node.encryption_stage().name(), paths_cell(&survey, node));
+        let stage = node.encryption_stage().name();
+        let paths = paths_cell(&survey, node);
         table.row([node.name(), stage, implementation, &port, nat, relay, &paths].map(str::to_owned));
     }
     if !table.is_empty() {

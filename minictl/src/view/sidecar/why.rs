@@ -12,7 +12,8 @@ const PODS: usize = 3;
 
 /// The lines of the explanation.
 pub fn lines(sidecar: &Sidecar) -> Vec<String> {
-    let (status, name) = (&sidecar.status, sidecar.source().to_ascii_lowercase());
+    let status = &sidecar.status;
+    let name = sidecar.source().to_ascii_lowercase();
     if !is_observed(sidecar) {
         return vec![format!("{name}: the controller has not seen the last change yet")];
     }
@@ -54,7 +55,8 @@ fn problems(status: &Status) -> Vec<String> {
     for problem in &status.problems {
         groups.entry(&problem.reason).or_default().push(problem);
     }
-    let (mut lines, mut unlisted) = (Vec::new(), status.waiting_pods + status.skipped_pods);
+    let mut lines = Vec::new();
+    let mut unlisted = status.waiting_pods + status.skipped_pods;
     for (reason, pods) in groups {
         let (effect, advice) = match reasons::find(reason) {
             Some((Effect::LeftOut, advice)) => ("left out", advice.to_owned()),

@@ -45,7 +45,8 @@ impl Download {
         upload: Option<Upload>,
         silence: Duration,
     ) -> Download {
-        let (link, key) = (Some(link), Some(key));
+        let link = Some(link);
+        let key = Some(key);
         let alarm = Alarm::default();
         Download { incoming, link, pools, key, upload, silence, waiting_since: None, alarm, has_ended: false }
     }

@@ -76,7 +76,9 @@ impl Backend {
                     _ = ended.changed() => return,
                 };
                 stream.set_nodelay(true).expect("an option");
-                let (counts, ended, tls) = (counts.clone(), ended.clone(), tls.clone());
+                let counts = counts.clone();
+                let ended = ended.clone();
+                let tls = tls.clone();
                 tokio::spawn(async move {
                     match tls {
                         Some(tls) => serve(tls.accept(stream).await.expect("TLS"), name, counts, ended).await,

@@ -32,7 +32,9 @@ impl Archive {
         }
         let file = File::open(path).map_err(io_error("open", path))?;
         let mut tar = Tar::seekable(BufReader::new(file), limits.metadata_bytes);
-        let (mut files, mut links, mut entries) = (HashMap::new(), Vec::new(), 0_u64);
+        let mut files = HashMap::new();
+        let mut links = Vec::new();
+        let mut entries = 0_u64;
         while let Some(entry) = tar.next()? {
             entries += 1;
             if entries > limits.entries {

@@ -265,7 +265,8 @@ fn read_index(archive: &Archive, limits: &Limits) -> Result<Index, ImageError> {
 }
 
 fn oci_layout(archive: &Archive, limits: &Limits) -> Result<Vec<PlannedImage>, ImageError> {
-    let (index, mut images) = (read_index(archive, limits)?, Vec::new());
+    let index = read_index(archive, limits)?;
+    let mut images = Vec::new();
     for entry in index.entries_for(architecture()) {
         add_image(&mut images, oci_image(archive, entry, architecture(), limits, 0)?, entry)?;
     }
@@ -380,7 +381,8 @@ fn oci_image(
     let Config { config, architecture, diff_ids } =
         parse_config(&archive.blob(&config_blob, limits)?, &config_blob, required)?;
     if diff_ids.len() != blobs.len() {
-        let (layers, ids) = (blobs.len(), diff_ids.len());
+        let layers = blobs.len();
+        let ids = diff_ids.len();
         return Err(ImageError::Malformed(format!("{label} has {layers} layers, and its config {ids}")));
     }
     let layers = blobs.into_iter().zip(diff_ids).map(|(layer, diff)| PlannedLayer {
@@ -418,7 +420,8 @@ pub(super) struct Config {
 /// may be able to run foreign programs (binfmt_misc).
 pub(super) fn parse_config(bytes: &[u8], digest: &Digest, required: Option<&str>) -> Result<Config, ImageError> {
     let file: ConfigFile = parse_json(&format!("config {digest}"), bytes)?;
-    let (os, image_arch) = (if file.os.is_empty() { "linux" } else { &file.os }, &file.architecture);
+    let os = if file.os.is_empty() { "linux" } else { &file.os };
+    let image_arch = &file.architecture;
     if os != "linux" || required.is_some_and(|required| !image_arch.is_empty() && image_arch != required) {
         let machine = required.unwrap_or(architecture());
         return Err(ImageError::Unsupported(format!("an image for {os}/{image_arch} on linux/{machine}")));
@@ -453,7 +456,8 @@ fn docker_image(archive: &Archive, image: DockerImage, limits: &Limits) -> Resul
     let id = Digest::of(&bytes);
     let Config { config, architecture, diff_ids } = parse_config(&bytes, &id, None)?;
     if diff_ids.len() != image.layers.len() {
-        let (layers, ids) = (image.layers.len(), diff_ids.len());
+        let layers = image.layers.len();
+        let ids = diff_ids.len();
         return Err(ImageError::Malformed(format!("manifest.json has {layers} layers, and {} {ids}", image.config)));
     }
     let names =

@@ -22,8 +22,11 @@ pub(crate) fn plan_all(
     if !archive.is_oci_layout() {
         return plan(archive, options, limits);
     }
-    let (name, index) = (given_name(options)?, read_index(archive, limits)?);
-    let (mut all, mut found_names, mut skipped) = (Vec::new(), HashSet::new(), Vec::new());
+    let name = given_name(options)?;
+    let index = read_index(archive, limits)?;
+    let mut all = Vec::new();
+    let mut found_names = HashSet::new();
+    let mut skipped = Vec::new();
     for architecture in architectures(archive, &index, limits)? {
         let mut images = Vec::new();
         for entry in index.entries_for(&architecture) {
@@ -82,7 +85,8 @@ fn complete_image(
 
 /// This node's architecture, and those of the manifests for Linux that the archive has.
 fn architectures(archive: &Archive, index: &Index, limits: &Limits) -> Result<BTreeSet<String>, ImageError> {
-    let (mut found, mut seen) = (BTreeSet::from([architecture().to_owned()]), HashSet::new());
+    let mut found = BTreeSet::from([architecture().to_owned()]);
+    let mut seen = HashSet::new();
     let mut entries = index.manifests.clone();
     while let Some(entry) = entries.pop() {
         if !archive.has(&blob_name(&entry.digest)) {
@@ -117,7 +121,8 @@ pub(crate) fn plan_version(
         }
         image = PlannedImage { id: Some(id), config, architecture, ..image };
     }
-    let (expected, actual) = (parse(&version.id)?, image.id_with(&diff_ids));
+    let expected = parse(&version.id)?;
+    let actual = image.id_with(&diff_ids);
     if expected != actual {
         return Err(mismatch("image id", &expected, &actual));
     }

@@ -180,7 +180,8 @@ impl BlobStore {
     fn send_one(&self, digest: &str, out: &mut dyn Write) -> Result<(), ImageError> {
         let path = self.path(digest)?;
         let file = File::open(&path).map_err(io_error("open", &path))?;
-        let (mut hashing, mut buffer) = (Hashing::new(&file), vec![0; BLOB_FRAME_BYTES]);
+        let mut hashing = Hashing::new(&file);
+        let mut buffer = vec![0; BLOB_FRAME_BYTES];
         loop {
             match hashing.read(&mut buffer) {
                 Ok(0) => break,

@@ -95,7 +95,8 @@ impl ClusterImageStore {
 
     /// Opens an archive that has arrived as one blob. A compressed one is first written to `plain`.
     fn open_whole(&self, whole: &ImageBlob, plain: &Path) -> Result<Archive, ImageError> {
-        let (path, limits) = (self.blobs.path(&whole.digest)?, self.store.limits());
+        let path = self.blobs.path(&whole.digest)?;
+        let limits = self.store.limits();
         if !unpack::is_compressed(&path).map_err(io_error("read", &path))? {
             return Archive::open(&path, limits);
         }

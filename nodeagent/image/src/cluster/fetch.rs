@@ -113,9 +113,11 @@ impl ClusterImageStore {
             *last_failure = Some((Instant::now(), why.clone()));
         }
         collected?;
-        let (cluster, wanted) = (self.clone(), wanted.clone());
+        let cluster = self.clone();
+        let wanted = wanted.clone();
         let unpack = move || {
-            let (store, files) = (&cluster.store, Archive::Dir(layout.dir.clone()));
+            let store = &cluster.store;
+            let files = Archive::Dir(layout.dir.clone());
             let planned = archive::plan_version(&files, &wanted.version, store.limits())?;
             let table = cluster.table();
             let current = table.find(&wanted.image, architecture()).map(|(_, version)| version);

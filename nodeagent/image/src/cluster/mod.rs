@@ -78,7 +78,8 @@ impl ClusterImageStore {
     /// Takes a message of the session, and returns whether the table has changed. Does not touch the disk:
     /// [`Self::tidy`] does the rest.
     pub fn take(&self, changes: &ClusterImageChanges) -> bool {
-        let (mut arriving, old) = (lock(&self.arriving), self.table());
+        let mut arriving = lock(&self.arriving);
+        let old = self.table();
         let (mut new, mut is_complete) = arriving.take().unwrap_or_else(|| (ImageTable::clone(&old), false));
         new.apply(changes);
         is_complete |= changes.is_complete;

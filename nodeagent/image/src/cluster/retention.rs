@@ -108,8 +108,10 @@ mod tests {
             nodes: vec!["n".into()],
             ..ImageVersion::default()
         };
-        let (mut retention, mut table) = (BlobRetention::default(), ImageTable::default());
-        let (present, mut steps) = (HashSet::from(["b".to_owned()]), steps.split(", "));
+        let mut retention = BlobRetention::default();
+        let mut table = ImageTable::default();
+        let present = HashSet::from(["b".to_owned()]);
+        let mut steps = steps.split(", ");
         (0..7 * 24 * 60).find(|minute| {
             let now_ms = minute * 60_000;
             let mut words = steps.next().unwrap_or("wait").split(' ');

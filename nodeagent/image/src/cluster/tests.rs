@@ -114,7 +114,8 @@ fn layer(content: &str) -> Vec<u8> {
 fn files_of(archive: &[u8]) -> Vec<(String, Vec<u8>)> {
     let mut files = Vec::new();
     for entry in tar::Archive::new(archive).entries().expect("a tar") {
-        let (mut entry, mut content) = (entry.expect("an entry"), Vec::new());
+        let mut entry = entry.expect("an entry");
+        let mut content = Vec::new();
         entry.read_to_end(&mut content).expect("read");
         files.push((entry.path().expect("a path").to_string_lossy().trim_start_matches("./").to_owned(), content));
     }
@@ -146,7 +147,9 @@ async fn each_kind_of_archive_gives_the_image_of_a_load_on_one_node() {
         (&plain, whole(&plain)),
         (&plain, whole(&gzip(&plain))),
     ] {
-        let (keeper, node, single) = (TestNode::new(), TestNode::new(), TestNode::new());
+        let keeper = TestNode::new();
+        let node = TestNode::new();
+        let single = TestNode::new();
         let described = keeper.describe(&files, NAME).await.expect("describe");
         let [DescribedImage { names: given, version }] = described.as_slice() else { panic!("{described:?}") };
         assert_eq!((given.as_slice(), keeper.cluster.store.list().len()), (&[NAME.to_owned()][..], 0));
@@ -195,7 +198,8 @@ async fn a_bad_archive_fails_as_on_one_node() {
 
 #[tokio::test]
 async fn a_blob_must_unpack_to_its_layer_even_if_the_keeper_has_that_layer() {
-    let (keeper, real) = (TestNode::new(), tarball(&[(FILE, "a", "a")]));
+    let keeper = TestNode::new();
+    let real = tarball(&[(FILE, "a", "a")]);
     keeper.load_locally(&oci(std::slice::from_ref(&real), keep), LoadOptions::default()).expect("load");
     let files = [
         ("c.json", json!({"rootfs": {"diff_ids": [sha(&real)]}}).to_string().into_bytes()),
@@ -208,7 +212,8 @@ async fn a_blob_must_unpack_to_its_layer_even_if_the_keeper_has_that_layer() {
 
 #[tokio::test]
 async fn all_architectures_with_blobs_are_described_and_a_foreign_one_displaces_nothing() {
-    let (keeper, own) = (TestNode::new(), architecture());
+    let keeper = TestNode::new();
+    let own = architecture();
     let mut files = files_of(&platform_tests::archive(&[(own, "v9"), (own, "v1"), ("riscv64", "v1"), ("s390x", "v1")]));
     files.retain(|(_, content)| !content.starts_with(br#"{"architecture":"s390x""#));
     let described = keeper.describe(&files, "").await.expect("describe");
@@ -229,7 +234,8 @@ async fn all_architectures_with_blobs_are_described_and_a_foreign_one_displaces_
 
 #[tokio::test]
 async fn many_pods_and_a_second_version_fetch_each_blob_once() {
-    let (keeper, node) = (TestNode::new(), TestNode::new());
+    let keeper = TestNode::new();
+    let node = TestNode::new();
     let first = keeper.keep_layers(&[layer("base"), layer("one")], 1).await;
     let second = keeper.keep_layers(&[layer("base"), layer("two")], 2).await;
     node.take_table(&[&older(&first), &second], true);
@@ -254,7 +260,8 @@ async fn many_pods_and_a_second_version_fetch_each_blob_once() {
 
 #[tokio::test]
 async fn a_wrong_blob_is_read_again_and_never_unpacked() {
-    let (keeper, node) = (TestNode::new(), TestNode::new());
+    let keeper = TestNode::new();
+    let node = TestNode::new();
     let version = keeper.keep_layers(&[layer("a")], 1).await;
     node.take_table(&[&version], true);
     *lock(&keeper.bad_reads) = 3;
@@ -272,9 +279,10 @@ async fn a_wrong_blob_is_read_again_and_never_unpacked() {
 
 #[tokio::test]
 async fn the_cluster_has_to_bring_a_private_layer_itself() {
-    let (keeper, node) = (TestNode::new(), TestNode::new());
-    let (credentials, archive) =
-        (Credentials { user: "u".into(), password: "p".into() }, oci(&[layer("secret")], keep));
+    let keeper = TestNode::new();
+    let node = TestNode::new();
+    let credentials = Credentials { user: "u".into(), password: "p".into() };
+    let archive = oci(&[layer("secret")], keep);
     let pull = LoadOptions {
         pulled: Some(Reference::parse("r.example/private:1").expect("valid")),
         pod_credentials: Some(PodCredentials { registry: "r.example".into(), credentials }),
@@ -294,8 +302,10 @@ async fn the_cluster_has_to_bring_a_private_layer_itself() {
 
 #[tokio::test]
 async fn a_load_into_one_node_wins_until_the_clusters_image_changes() {
-    let (keeper, node) = (TestNode::new(), TestNode::new());
-    let (first, second) = (keeper.keep_layers(&[layer("1")], 1).await, keeper.keep_layers(&[layer("2")], 2).await);
+    let keeper = TestNode::new();
+    let node = TestNode::new();
+    let first = keeper.keep_layers(&[layer("1")], 1).await;
+    let second = keeper.keep_layers(&[layer("2")], 2).await;
     let load =
         |content| node.load_locally(&oci(&[layer(content)], keep), Default::default()).expect("load").id.to_string();
     let early = load("early");
@@ -320,8 +330,10 @@ async fn a_load_into_one_node_wins_until_the_clusters_image_changes() {
 
 #[tokio::test]
 async fn the_table_survives_a_restart_and_names_follow_it() {
-    let (keeper, node) = (TestNode::new(), TestNode::new());
-    let (first, second) = (keeper.keep_layers(&[layer("1")], 1).await, keeper.keep_layers(&[layer("2")], 2).await);
+    let keeper = TestNode::new();
+    let node = TestNode::new();
+    let first = keeper.keep_layers(&[layer("1")], 1).await;
+    let second = keeper.keep_layers(&[layer("2")], 2).await;
     node.take_table(&[&first], true);
     node.fetch(NAME, &keeper).await.expect("fetch");
     let named = || node.cluster.store.get(NAME).map(|image| image.id.to_string());
@@ -344,7 +356,8 @@ async fn the_table_survives_a_restart_and_names_follow_it() {
 async fn a_keeper_notices_damage_and_keeps_blobs_until_the_cluster_says_otherwise() {
     let keeper = TestNode::new();
     let version = keeper.keep_layers(&[layer("a")], 1).await;
-    let (blobs, cluster) = (version.blobs(), &keeper.cluster);
+    let blobs = version.blobs();
+    let cluster = &keeper.cluster;
     let spoil = || fs::write(keeper.blob_file(&blobs[0].digest), vec![0; blobs[0].bytes as usize]).expect("write");
     keeper.take_table(&[&version], true);
     spoil();
@@ -371,13 +384,14 @@ async fn a_keeper_notices_damage_and_keeps_blobs_until_the_cluster_says_otherwis
 #[test]
 fn a_broken_upload_leaves_only_its_complete_blobs() {
     let node = TestNode::new();
-    let (store, blobs) = (&node.cluster.blobs, [blob_of(b"one"), blob_of(b"two")]);
+    let store = &node.cluster.blobs;
+    let blobs = [blob_of(b"one"), blob_of(b"two")];
     for content in ["onet", "oneTWO"] {
         assert!(matches!(store.receive(&blobs, content.as_bytes()), Err(ImageError::DigestMismatch { .. })));
         assert_eq!(names(&node.dir.path().join("images/blobs")), [sha(b"one").hex()]);
     }
-    let (outside, shorter) =
-        (ImageBlob { digest: "../.lock".into(), bytes: 0 }, ImageBlob { bytes: 2, ..blob_of(b"one") });
+    let outside = ImageBlob { digest: "../.lock".into(), bytes: 0 };
+    let shorter = ImageBlob { bytes: 2, ..blob_of(b"one") };
     assert_eq!(store.missing(&[outside.clone(), shorter.clone()]), [outside.clone(), shorter]);
     store.receive(&[outside], &b""[..]).expect_err("no digest");
     fs::write(node.dir.path().join("images/blobs/.part-7"), "of a crash").expect("write");

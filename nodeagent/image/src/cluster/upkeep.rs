@@ -67,7 +67,8 @@ impl ClusterImageStore {
             return Ok(false);
         }
         if state.followed != *table {
-            let (path, json) = (&self.table_file, serde_json::to_vec(&**table).unwrap_or_default());
+            let path = &self.table_file;
+            let json = serde_json::to_vec(&**table).unwrap_or_default();
             let fsync = if self.store.is_durable() { Fsync::ContentAndName } else { Fsync::Nothing };
             replace(path, &path.with_extension("new"), &json, ReadableBy::Owner, fsync)
                 .map_err(io_error("write", path))?;

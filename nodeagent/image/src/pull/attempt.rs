@@ -40,7 +40,8 @@ pub(super) struct PullAttempt<'a> {
 
 impl PullAttempt<'_> {
     pub(super) fn error(&self, operation: &str, error: RegistryError) -> PullError {
-        let (registry, image) = (self.registry.clone(), self.image.to_string());
+        let registry = self.registry.clone();
+        let image = self.image.to_string();
         match error {
             RegistryError::NotFound => PullError::NotFound { registry, image },
             RegistryError::Unauthorized => PullError::Unauthorized { registry, image, helper: self.helper.clone() },
@@ -91,7 +92,8 @@ impl PullAttempt<'_> {
 
     /// Fetches the rest of a layer into its file, and counts the bytes in `blob.received_bytes`.
     pub(super) async fn fetch(&self, layer: &Descriptor, blob: &Blob) -> Result<(), PullError> {
-        let (file, mut partial) = (blob.file(), blob.partial.lock().await);
+        let file = blob.file();
+        let mut partial = blob.partial.lock().await;
         let started = match &mut *partial {
             Some(started) => started,
             none => {
@@ -139,7 +141,8 @@ impl PullAttempt<'_> {
             }
             partial.into.flush().await.map_err(io_error("write", path))?;
             on_progress(partial.bytes);
-            let (expected, actual) = (&blob.digest, partial.digest());
+            let expected = &blob.digest;
+            let actual = partial.digest();
             if *expected == actual { Ok(()) } else { Err(archive::mismatch("blob", expected, &actual).into()) }
         };
         let slow = |_| Err(self.blob_error(blob)(RegistryError::TimedOut(time_limit)));

@@ -28,7 +28,8 @@ impl<'a> PullAttempts<'a> {
     /// may still succeed. After any other error, other credentials would not help, so the registry's remaining attempts
     /// are dropped.
     pub(super) fn failed(&mut self, attempt: &PullAttempt<'_>, error: PullError) {
-        let (registry, image) = (&attempt.registry, self.image);
+        let registry = &attempt.registry;
+        let image = self.image;
         let refused = matches!(error, PullError::Unauthorized { .. });
         let is_absent = matches!(error, PullError::NotFound { .. });
         if attempt.is_mirror && !is_absent {
@@ -50,7 +51,8 @@ impl<'a> PullAttempts<'a> {
     /// The error of the registry itself, which comes last, with the errors of its mirrors.
     pub(super) fn error(mut self) -> PullError {
         let Some((_, own)) = self.errors.pop() else {
-            let (registry, image) = (super::registry_of(self.image).to_owned(), self.image.to_string());
+            let registry = super::registry_of(self.image).to_owned();
+            let image = self.image.to_string();
             return PullError::NotFound { registry, image };
         };
         if self.errors.is_empty() {

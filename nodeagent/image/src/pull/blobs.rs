@@ -120,7 +120,8 @@ impl Blobs {
             return Ok(blob);
         }
         let (fetched, partial, received_bytes) = Default::default();
-        let (repository, dir) = (repository.to_owned(), self.store.layers().temporary_dir()?);
+        let repository = repository.to_owned();
+        let dir = self.store.layers().temporary_dir()?;
         let blob = Arc::new(Blob { repository, dir, fetched, partial, received_bytes });
         all.insert(key, Arc::downgrade(&blob));
         Ok(blob)

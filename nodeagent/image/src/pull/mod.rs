@@ -138,7 +138,8 @@ impl Puller {
         {
             return Ok(false);
         }
-        let (store, id) = (self.store.clone(), local_image.id.clone());
+        let store = self.store.clone();
+        let id = local_image.id.clone();
         let note = move || store.note_access(&id, (&image, &digest), pod_credentials.as_ref());
         tokio::task::spawn_blocking(note).await.map_err(|error| PullError::Http(error.to_string()))??;
         Ok(true)
@@ -243,7 +244,8 @@ impl Puller {
         }
         let diff_ids = parsed?.diff_ids;
         let missing: Vec<&Descriptor> = run_blocking(|| {
-            let (repository, pod_credentials) = (&attempt.image.repository, attempt.pod_credentials.as_ref());
+            let repository = &attempt.image.repository;
+            let pod_credentials = attempt.pod_credentials.as_ref();
             let mut try_reuse = |diff: &Digest| layout.reuse_layer(diff, repository, pod_credentials);
             let mut is_missing = |number: usize| !diff_ids.get(number).is_some_and(&mut try_reuse);
             layers.iter().enumerate().filter(|(number, _)| is_missing(*number)).map(|(_, layer)| layer).collect()
@@ -255,7 +257,8 @@ impl Puller {
         // The pull keeps its blobs until the store has the layers, because a blob deletes its file when its last user
         // drops it.
         let blob = |layer: &&Descriptor| {
-            let (registry, credentials) = (attempt.registry.clone(), attempt.credentials.clone());
+            let registry = attempt.registry.clone();
+            let credentials = attempt.credentials.clone();
             self.blobs.get(Key { registry, credentials, digest: layer.digest.clone() }, &attempt.image.repository)
         };
         let blobs: Vec<Arc<Blob>> = run_blocking(|| missing.iter().map(blob).collect::<Result<_, _>>())?;
@@ -279,7 +282,8 @@ impl Puller {
             }
             return Err(error);
         }
-        let (pulled, pod_credentials) = (Some(attempt.image.clone()), attempt.pod_credentials.clone());
+        let pulled = Some(attempt.image.clone());
+        let pod_credentials = attempt.pod_credentials.clone();
         let options =
             LoadOptions { pulled, pod_credentials, reused_layers: layout.reused.clone(), ..LoadOptions::default() };
         let loaded = self.store.load_queued(layout.dir.clone(), options).await;

@@ -150,7 +150,9 @@ mod tests {
             ("a.example/api/docker/remote/v2", None, "a.example", "api/docker/remote", ""),
             ("a.example/API/v2/remote", None, "a.example", "API", "remote"),
         ] {
-            let (host, api, prefix) = (host.to_owned(), api.to_owned(), prefix.to_owned());
+            let host = host.to_owned();
+            let api = api.to_owned();
+            let prefix = prefix.to_owned();
             assert_eq!(Address::parse(text), Ok(Address { host, tls, api, prefix }), "{text}");
         }
         for (text, part) in [
@@ -178,7 +180,8 @@ mod tests {
             "a", "a.b", "10.0.0.1", "[::1]", ":", ":5000", "/", "//", "v2", "http://", "https://", "@", "?", "#", "%",
             "é", "_", ".", "-", "A", "=", " ",
         ];
-        let (mut random, mut good) = (fastrand::Rng::with_seed(3), 0);
+        let mut random = fastrand::Rng::with_seed(3);
+        let mut good = 0;
         for _ in 0..20_000 {
             let text: String = (0..random.u32(1..7)).map(|_| *random.choice(&parts).expect("some")).collect();
             let Ok(address) = Address::parse(&text) else { continue };

@@ -35,7 +35,8 @@ pub(super) fn read(text: &[u8]) -> Result<Keyring, String> {
     let bad =
         |error: serde_json::Error| format!("not a docker config: line {}, column {}", error.line(), error.column());
     let file: File = serde_json::from_slice(text).map_err(bad)?;
-    let (mut found, mut keys) = (Vec::new(), Keyring::default());
+    let mut found = Vec::new();
+    let mut keys = Keyring::default();
     for (registry, helper) in file.cred_helpers {
         keys.note_helper(&registry, &helper);
     }

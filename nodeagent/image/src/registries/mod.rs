@@ -73,7 +73,9 @@ pub const DEFAULT_CERTS_DIR: &str = "/etc/minipod/certs.d";
 impl Default for Registries {
     fn default() -> Self {
         let (plain_http, mirrors, credentials, credentials_file) = Default::default();
-        let (plain_http_on_loopback, idle_timeout, certs_dir) = (true, DEFAULT_IDLE_TIMEOUT, DEFAULT_CERTS_DIR.into());
+        let plain_http_on_loopback = true;
+        let idle_timeout = DEFAULT_IDLE_TIMEOUT;
+        let certs_dir = DEFAULT_CERTS_DIR.into();
         Self { plain_http, plain_http_on_loopback, mirrors, credentials, credentials_file, idle_timeout, certs_dir }
     }
 }

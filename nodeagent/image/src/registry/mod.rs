@@ -104,7 +104,8 @@ impl Registry {
         let has_tls = address.tls.unwrap_or_else(|| !plain_http.contains(&address.host));
         // Docker Hub's API is on a different host than `docker.io`, the name that images use.
         let server = if address.host == "docker.io" { "registry-1.docker.io" } else { address.host.as_str() };
-        let (scheme, slash) = (if has_tls { "https" } else { "http" }, if address.api.is_empty() { "" } else { "/" });
+        let scheme = if has_tls { "https" } else { "http" };
+        let slash = if address.api.is_empty() { "" } else { "/" };
         let base = Url::parse(&format!("{scheme}://{server}/{}{slash}v2/", address.api));
         let base = base.map_err(|_| RegistryError::Malformed("its name is no host"))?;
         // The fallback to HTTP needs an explicit port. Otherwise it would move from port 443 to port 80, where another

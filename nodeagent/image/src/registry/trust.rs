@@ -124,7 +124,8 @@ mod tests {
         let year =
             |year: u64| UnixTime::since_unix_epoch(Duration::from_secs((year - 1970) * 31_557_600 + 86_400 * 30));
         for is_ca in [IsCa::Ca(BasicConstraints::Unconstrained), IsCa::ExplicitNoCa, IsCa::NoCa] {
-            let (own, other) = (self_signed(is_ca), self_signed(is_ca));
+            let own = self_signed(is_ca);
+            let other = self_signed(is_ca);
             let mut roots = RootCertStore::empty();
             roots.add(own.clone()).expect("usable");
             let authorities = WebPkiServerVerifier::builder(roots.into()).build().expect("one authority");

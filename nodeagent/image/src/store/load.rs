@@ -167,7 +167,8 @@ impl ImageStore {
         trust: BlobTrust,
     ) -> Load<'a, 'a> {
         // One budget for all images: an archive of many images has the same limits as an archive of one.
-        let (budget, usable_layers) = (Budget::new(&self.options.limits), options.reused_layers.layers.clone());
+        let budget = Budget::new(&self.options.limits);
+        let usable_layers = options.reused_layers.layers.clone();
         Load { work_dir, source, budget, pinned, options, usable_layers, trust }
     }
 

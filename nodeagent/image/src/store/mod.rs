@@ -184,7 +184,8 @@ impl ImageStore {
         let layers = Layers::new(root.join("layers"), options.durable);
         let load_slots = Arc::new(Semaphore::new(LOADS_AT_A_TIME));
         let (records_lock, last_used) = Default::default();
-        let (opened_wall_ms, opened_boot_ms) = (wall_ms(), boot_ms());
+        let opened_wall_ms = wall_ms();
+        let opened_boot_ms = boot_ms();
         let store = Self {
             root,
             options,

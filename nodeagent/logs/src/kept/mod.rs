@@ -81,7 +81,8 @@ struct KeptPod {
 
 impl KeptPod {
     fn new(pod: GonePod) -> Self {
-        let (record, disk_bytes) = (pod.encode_to_vec().into(), files::disk_bytes(&pod));
+        let record = pod.encode_to_vec().into();
+        let disk_bytes = files::disk_bytes(&pod);
         Self { head: GonePod { containers: Vec::new(), message: String::new(), ..pod }, record, disk_bytes }
     }
 
@@ -126,7 +127,8 @@ impl KeptLogs {
     /// Touches no file. The directory `dir` is made for the first pod.
     #[must_use]
     pub fn new(dir: PathBuf, limits: KeptLimits) -> Self {
-        let (loading, copied_early) = (Once::new(), Mutex::new(Some(HashSet::new())));
+        let loading = Once::new();
+        let copied_early = Mutex::new(Some(HashSet::new()));
         Self { dir, limits, state: Mutex::default(), noting: Mutex::default(), loading, copied_early }
     }
 

@@ -348,7 +348,9 @@ fn a_failed_copy_and_a_pod_with_nothing_to_tell_leave_no_file() {
 #[test]
 fn the_largest_pod_has_a_bounded_record_and_bounded_logs() {
     let node = TestNode::new(LIMITS);
-    let (name, uid, time) = ("n".repeat(253), "u".repeat(36), Some(Time::from_unix_ms(START_MS + 999)));
+    let name = "n".repeat(253);
+    let uid = "u".repeat(36);
+    let time = Some(Time::from_unix_ms(START_MS + 999));
     node.start(&uid, &uid);
     let containers = (0..100).map(|number| {
         let name = format!("{number:063}");
@@ -359,8 +361,10 @@ fn the_largest_pod_has_a_bounded_record_and_bounded_logs() {
         };
         container(&name, known(1000), known(999))
     });
-    let (containers, workloads) = (containers.collect(), vec![name.clone(); 2]);
-    let (reason, message) = ("ö".repeat(999), "ö".repeat(999));
+    let containers = containers.collect();
+    let workloads = vec![name.clone(); 2];
+    let reason = "ö".repeat(999);
+    let message = "ö".repeat(999);
     node.keep(GonePod { node: name.clone(), name, containers, workloads, reason, message, ..pod(&uid, 0) });
     let [kept] = &node.found(&uid)[..] else { panic!("not kept") };
     assert!(kept.encoded_len() <= MAX_RECORD_BYTES, "{}", kept.encoded_len());

@@ -243,7 +243,8 @@ impl Worker {
         let answer =
             answer.map_err(|e| io::Error::new(e.kind(), format!("read the link {}: {e}", self.device.name())))?;
         let RouteNetlinkMessage::NewLink(link) = answer else { return Err(io::ErrorKind::InvalidData.into()) };
-        let (mut mtu, mut packets) = (0, 0);
+        let mut mtu = 0;
+        let mut packets = 0;
         for attribute in link.attributes {
             match attribute {
                 LinkAttribute::Mtu(bytes) => mtu = bytes,

@@ -149,7 +149,8 @@ mod tests {
     #[test]
     fn nodes_with_the_same_damage_get_different_keys() {
         let dir = tempfile::tempdir().expect("a directory");
-        let (zeros, short) = (STANDARD.encode([0; 32]), STANDARD.encode([64; 31]));
+        let zeros = STANDARD.encode([0; 32]);
+        let short = STANDARD.encode([64; 31]);
         let mut keys = HashSet::new();
         for damage in [&b""[..], &[0; 45], &[0xff; 45], zeros.as_bytes(), short.as_bytes()].repeat(2) {
             fs::write(dir.path().join(NodeKey::FILE), damage).expect("write");

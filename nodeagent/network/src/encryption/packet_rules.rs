@@ -80,8 +80,10 @@ impl EncryptionRules {
         let Self { stage, bridge, device, pod_cidr, cluster_cidr, .. } = self;
         // A rule of a later stage becomes a comment.
         let from = |first: Stage| if *stage >= first { "" } else { "# " };
-        let (sending, on) = (from(Stage::Sending), from(Stage::On));
-        let (mut to_private, mut to_public) = (String::new(), String::new());
+        let sending = from(Stage::Sending);
+        let on = from(Stage::On);
+        let mut to_private = String::new();
+        let mut to_public = String::new();
         if let Some((public, private)) = self.address.zip(self.private_address) {
             to_private = format!(r#"iifname "{device}" ip daddr {public} ip daddr set {private}"#);
             to_public =
@@ -93,7 +95,9 @@ impl EncryptionRules {
         let inside = format!(r#"{{ "{bridge}", "{device}" }}"#);
         let secret = format!(r#"{{ "{device}", "lo" }}"#);
         let either_mark = DEVICE_MARK | ARRIVED_MARK;
-        let (mut unknown, mut api_call, mut api_accept) = (String::new(), String::new(), String::new());
+        let mut unknown = String::new();
+        let mut api_call = String::new();
+        let mut api_accept = String::new();
         if !self.knows_nodes && *stage >= Stage::Sending {
             let new = format!("ct status & confirmed == 0 ip daddr != {cluster_cidr} ip daddr != @nodes");
             let senders = [format!("ip saddr {pod_cidr}"), format!("ct status dnat meta mark & {SERVICE_MARK} != 0")];

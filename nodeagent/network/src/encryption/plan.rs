@@ -434,7 +434,8 @@ pub(super) mod tests {
         let all = |plan: &EncryptionPlan| -> AgentRoutes {
             plan.routes.iter().chain(plan.pod_routes.iter().flatten()).map(|(key, route)| (*key, *route)).collect()
         };
-        let (old, mut new) = (all(&before), all(&after));
+        let old = all(&before);
+        let mut new = all(&after);
         assert!(old.iter().all(|(key, route)| new.remove(key) == Some(*route)));
         assert_eq!((new.len(), before.ip_rules), (4, after.ip_rules));
     }

@@ -411,7 +411,8 @@ mod tests {
 
     #[test]
     fn a_frozen_device_goes_after_ten_idle_minutes() {
-        let (start, mut idle) = (Instant::now(), None);
+        let start = Instant::now();
+        let mut idle = None;
         for (seconds, sent, want) in [(0, 5, true), (599, 5, true), (700, 6, true), (1_299, 6, true), (1_300, 6, false)]
         {
             let now = start + Duration::from_secs(seconds);
@@ -421,7 +422,8 @@ mod tests {
 
     #[test]
     fn the_address_of_a_removed_node_stays_closed_for_two_minutes() {
-        let (start, mut departed) = (Instant::now(), BTreeMap::new());
+        let start = Instant::now();
+        let mut departed = BTreeMap::new();
         let routed = [Ipv4Addr::new(192, 0, 2, 1)];
         // The time, whether the node exists, and whether its address counts as departed.
         for (seconds, exists, want) in

@@ -59,7 +59,8 @@ impl Internet {
     /// Makes a new site with its machine.
     pub(crate) fn machine(&mut self, uplink: Uplink) -> Machine {
         self.sites += 1;
-        let (site, netns) = (self.sites, netns());
+        let site = self.sites;
+        let netns = netns();
         let ipv6 = IpAddr::from(Ipv6Addr::new(0x2001, 0xdb8, site.into(), 0, 0, 0, 0, HOST.into()));
         let public = IpAddr::from([198, 18, site, HOST]);
         let (own, public_addresses) = match uplink {
@@ -110,7 +111,8 @@ impl Machine {
 
     /// Gives the router of a site behind NAT another public address. The router forgets its connections.
     pub(crate) fn renumber(&mut self) {
-        let (site, new) = (self.site, IpAddr::from([198, 18, self.site, 200]));
+        let site = self.site;
+        let new = IpAddr::from([198, 18, self.site, 200]);
         let commands = format!("addr add {new}/24 dev eth0\nroute add default via 198.18.{site}.1");
         ip(self.nat.as_ref().expect("a site behind NAT"), &format!("addr flush dev eth0\n{commands}"));
         self.public_addresses = vec![new];
@@ -157,7 +159,8 @@ fn nat_router(site: u8, uplink: Uplink) -> Netns {
 /// Connects `inside` to a router, and gives it these addresses and default routes. `network` has the first two bytes of
 /// the link's IPv4 addresses. Each packet crosses the wire in its true size.
 fn wire(router: &Netns, site: u8, network: [u8; 2], inside: &Netns, addresses: &[IpAddr]) {
-    let (ipv4, ipv6) = (Ipv4Addr::new(network[0], network[1], site, 1), format!("2001:db8:{site:x}::1"));
+    let ipv4 = Ipv4Addr::new(network[0], network[1], site, 1);
+    let ipv6 = format!("2001:db8:{site:x}::1");
     let place = format!("/proc/{}/fd/{}", std::process::id(), inside.as_fd().as_raw_fd());
     let link = format!("link add site{site} up type veth peer name eth0 gso_max_segs 1 netns {place}");
     ip(router, &format!("{link}\naddr add {ipv4}/24 dev site{site}\naddr add {ipv6}/64 dev site{site} nodad"));

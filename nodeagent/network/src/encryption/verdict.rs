@@ -19,7 +19,8 @@ impl From<PathReport> for NodePath {
             PathState::Works => node_path::State::Works,
             PathState::Broken | PathState::Conflict => node_path::State::Broken,
         };
-        let (relay, mtu) = (path.relay.unwrap_or_default(), path.mtu.map_or(0, u32::cast_signed));
+        let relay = path.relay.unwrap_or_default();
+        let mtu = path.mtu.map_or(0, u32::cast_signed);
         Self { node: path.node, state: state.into(), relay, mtu }
     }
 }
@@ -27,7 +28,8 @@ impl From<PathReport> for NodePath {
 /// The paths that are broken, undecided, relayed or narrow, in that order.
 pub(crate) fn notable(mut paths: Vec<NodePath>) -> Vec<NodePath> {
     let rank = |path: &NodePath| {
-        let (state, is_relayed) = (path.state(), !path.relay.is_empty());
+        let state = path.state();
+        let is_relayed = !path.relay.is_empty();
         let kinds = [state == node_path::State::Broken, state == node_path::State::Undecided, is_relayed, path.mtu > 0];
         kinds.into_iter().position(|is_so| is_so)
     };

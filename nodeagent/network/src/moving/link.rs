@@ -165,7 +165,10 @@ impl Links {
 
 /// The Ethernet frame of an ARP announcement (RFC 5227): a request to everybody for the sender's own address.
 fn announcement(mac: [u8; 6], address: Ipv4Addr) -> Vec<u8> {
-    let (arp, ethernet_and_ipv4, lengths, request) = ([8, 6], [0, 1, 8, 0], [6, 4], [0, 1]);
+    let arp = [8, 6];
+    let ethernet_and_ipv4 = [0, 1, 8, 0];
+    let lengths = [6, 4];
+    let request = [0, 1];
     let ip = address.octets();
     [&[0xff; 6][..], &mac, &arp, &ethernet_and_ipv4, &lengths, &request, &mac, &ip, &[0; 6], &ip].concat()
 }

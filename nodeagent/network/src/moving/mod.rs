@@ -49,7 +49,8 @@ impl Voter {
         socket::setsockopt(&socket, sockopt::ReuseAddr, &true)?;
         socket::setsockopt(&socket, sockopt::Broadcast, &true)?;
         socket::bind(socket.as_raw_fd(), &SockaddrIn::from(SocketAddrV4::new(Ipv4Addr::UNSPECIFIED, PORT)))?;
-        let (signer, election) = (Signer::new(key)?, Election::new(node));
+        let signer = Signer::new(key)?;
+        let election = Election::new(node);
         Ok(Voter { socket: socket.into(), netlink: Netlink::open()?, signer, election })
     }
 

@@ -38,7 +38,9 @@ impl AffinityChain {
         let affinity = target.affinity.as_ref().filter(|_| count <= MOST_BACKENDS)?;
         let timeout_s = affinity.timeout_s.unwrap_or(DEFAULT_TIMEOUT_S);
         let protocol = frontend.protocol.name();
-        let (mut sets, mut known, mut new) = (Vec::new(), String::new(), String::new());
+        let mut sets = Vec::new();
+        let mut known = String::new();
+        let mut new = String::new();
         for (number, backend) in target.backends.iter().enumerate() {
             // Several backends have one address if they differ in their ports.
             let rank = number - target.backends.partition_point(|other| other.ip() < backend.ip());

@@ -603,7 +603,8 @@ mod tests {
             node.forget_clients();
             let by_address = node.backend();
             for (frontend, target) in &node.routing.frontends().targets {
-                let (own, hash) = (choosing_chain(frontend, target), Group::of(frontend, target).chain(29));
+                let own = choosing_chain(frontend, target);
+                let hash = Group::of(frontend, target).chain(29);
                 firewall::nft(&format!("insert rule ip {} {own} goto {hash}\n", node.place.table())).expect("a rule");
             }
             assert_eq!(node.backend(), by_address);

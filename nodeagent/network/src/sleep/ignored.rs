@@ -100,7 +100,8 @@ impl IgnoredTraffic {
 
 impl NoUse {
     fn conditions(&self) -> Vec<String> {
-        let (first, last) = (self.gateway_ports.start(), self.gateway_ports.end());
+        let first = self.gateway_ports.start();
+        let last = self.gateway_ports.end();
         let mut conditions = vec![format!("ip saddr @gateways tcp sport {first}-{last}")];
         conditions.extend(set_of(&self.ports).map(|it| format!("meta l4proto {{ tcp, udp, sctp }} th dport {it}")));
         let clients = self.clients.iter().map(|range| match (range.start(), range.end()) {
@@ -122,7 +123,9 @@ mod tests {
     fn a_range_of_clients_has_the_addresses_with_its_prefix() {
         for seed in 0..500 {
             let mut rng = fastrand::Rng::with_seed(seed);
-            let (address, bits, flipped) = (rng.u32(..), rng.u32(0..=32), rng.u32(0..32));
+            let address = rng.u32(..);
+            let bits = rng.u32(0..=32);
+            let flipped = rng.u32(0..32);
             let client = Client::parse(&format!("{}/{bits}", Ipv4Addr::from_bits(address))).expect("a range");
             let other = Ipv4Addr::from_bits(address ^ (1 << (31 - flipped)));
             assert_eq!(client.addresses().expect("IPv4").contains(&other), flipped >= bits, "seed {seed}");

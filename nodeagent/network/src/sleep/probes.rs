@@ -36,7 +36,9 @@ mod tests {
     #[test]
     fn no_foreign_mark_makes_a_client_a_probe() {
         on_a_node(|dir| {
-            let (network, pod, neighbour) = (open(dir), netns(), netns());
+            let network = open(dir);
+            let pod = netns();
+            let neighbour = netns();
             let ip = network.attach("pod", &pod, &[]).expect("attached").ip;
             network.attach("neighbour", &neighbour, &[]).expect("attached");
             for (port, is_from_node, statement, is_use) in [

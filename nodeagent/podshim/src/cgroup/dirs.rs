@@ -40,7 +40,8 @@ fn create_if_missing(dir: &Path) -> Result<(), FileError> {
 fn enable_controllers(dir: &Path) -> Result<(), FileError> {
     let read = |name: &str| fs::read_to_string(dir.join(name)).unwrap_or_default();
     let words = |text: &str| text.split_ascii_whitespace().map(str::to_owned).collect::<Vec<_>>();
-    let (available, enabled) = (words(&read("cgroup.controllers")), words(&read("cgroup.subtree_control")));
+    let available = words(&read("cgroup.controllers"));
+    let enabled = words(&read("cgroup.subtree_control"));
     let path = dir.join("cgroup.subtree_control");
     for name in V2_CONTROLLERS {
         if !available.iter().any(|word| word == name) || enabled.iter().any(|word| word == name) {

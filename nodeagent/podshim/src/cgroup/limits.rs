@@ -70,7 +70,8 @@ pub(super) fn settings_of(controller: &str, v2: bool, limits: &Limits) -> Vec<Se
 /// The values that remove the cgroup's CPU quota if `limits` has no quota, and its memory limit if `limits` has no
 /// memory limit.
 pub(super) fn removals(controller: &str, v2: bool, limits: &Limits) -> Vec<Setting> {
-    let (no_quota, no_limit) = (limits.cpu_quota_us.is_none(), limits.memory_limit_bytes.is_none());
+    let no_quota = limits.cpu_quota_us.is_none();
+    let no_limit = limits.memory_limit_bytes.is_none();
     let none = if v2 { "max" } else { "-1" };
     let setting = |file, optional| Setting { file, value: none.to_owned(), optional };
     let mut out = Vec::new();

@@ -71,7 +71,8 @@ pub fn attach_node_devices(dev: &OwnedFd) -> Step<()> {
         let path = Path::new("/dev").join(&dir);
         for entry in std::fs::read_dir(&path).node("list", &path)? {
             let entry = entry.node("list", &path)?;
-            let (name, kind) = (dir.join(entry.file_name()), entry.file_type().node("look at", entry.path())?);
+            let name = dir.join(entry.file_name());
+            let kind = entry.file_type().node("look at", entry.path())?;
             use std::os::unix::fs::FileTypeExt;
             if kind.is_dir() && !["pts", "shm", "mqueue", "fd"].iter().any(|excluded| name == Path::new(excluded)) {
                 mkdirat(dev, &name, Mode::from_bits_truncate(0o755)).node("make", entry.path())?;

@@ -54,7 +54,8 @@ pub fn set_apparmor_profile(profile: &str) -> Step<()> {
     let paths = ["/proc/thread-self/attr/apparmor/exec", "/proc/thread-self/attr/exec"];
     let files = paths.map(|path| (path, std::fs::OpenOptions::new().write(true).open(path)));
     let opened = files.into_iter().find(|(_, file)| file.is_ok()).unwrap_or((paths[0], Err(Errno::ENOENT.into())));
-    let (path, file) = (opened.0, opened.1.node("open", opened.0)?);
+    let path = opened.0;
+    let file = opened.1.node("open", opened.0)?;
     match nix::unistd::write(&file, format!("exec {profile}").as_bytes()) {
         Ok(_) => Ok(()),
         Err(Errno::ENOENT) => {

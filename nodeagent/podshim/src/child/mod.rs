@@ -272,7 +272,8 @@ fn open_terminal(owner: u32, window: Window, (console, stdio): (&UnixStream, &mu
     let (master, stdin) = terminal::open_below("/", owner, window)?;
     terminal::send(console, &master).node("hand over", "the terminal")?;
     let copy = || stdin.try_clone().node("copy", "the terminal");
-    let (stdout, stderr) = (copy()?, copy()?);
+    let stdout = copy()?;
+    let stderr = copy()?;
     *stdio = Stdio { stdin, stdout, stderr, terminal: true };
     Ok(())
 }
@@ -373,8 +374,9 @@ fn begin_session(stdio: &Stdio) -> Step<()> {
             nix::fcntl::fcntl(fd.as_fd(), nix::fcntl::FcntlArg::F_DUPFD_CLOEXEC(10)).node("copy a descriptor", "")?;
         Ok(sys::file_of(fd))
     };
-    let (stdin, stdout, stderr) =
-        (dup_above_stdio(&stdio.stdin)?, dup_above_stdio(&stdio.stdout)?, dup_above_stdio(&stdio.stderr)?);
+    let stdin = dup_above_stdio(&stdio.stdin)?;
+    let stdout = dup_above_stdio(&stdio.stdout)?;
+    let stderr = dup_above_stdio(&stdio.stderr)?;
     nix::unistd::dup2_stdin(&stdin).node("set up", "stdin")?;
     nix::unistd::dup2_stdout(&stdout).node("set up", "stdout")?;
     nix::unistd::dup2_stderr(&stderr).node("set up", "stderr")?;

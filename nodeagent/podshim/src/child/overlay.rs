@@ -37,7 +37,8 @@ pub fn idmap_layers(root: &Rootfs, users: &Users<'_>) -> Step<()> {
     let mut dirs: BTreeSet<&Path> = root.lowers.iter().map(Path::new).collect();
     if !root.upper.is_empty() {
         // overlayfs requires that `upper` and `work` are on the same mount, so idmap their common parent.
-        let (of_upper, of_work) = (Path::new(&root.upper).parent(), Path::new(&root.work).parent());
+        let of_upper = Path::new(&root.upper).parent();
+        let of_work = Path::new(&root.work).parent();
         let not_siblings =
             || Failure::node("use", &root.work, Errno::EINVAL).because("it is not beside the upper directory");
         dirs.insert(of_upper.filter(|dir| of_work == Some(*dir)).ok_or_else(not_siblings)?);

@@ -221,7 +221,8 @@ impl Clock {
 /// years that all have the same length.
 fn date(days: u64) -> (u64, u64, u64) {
     let from_march_0 = days + 719_468;
-    let (era, day_of_era) = (from_march_0 / 146_097, from_march_0 % 146_097);
+    let era = from_march_0 / 146_097;
+    let day_of_era = from_march_0 % 146_097;
     let year_of_era = (day_of_era - day_of_era / 1460 + day_of_era / 36_524 - day_of_era / 146_096) / 365;
     let day_of_year = day_of_era - (365 * year_of_era + year_of_era / 4 - year_of_era / 100);
     let month_from_march = (5 * day_of_year + 2) / 153;
@@ -246,7 +247,8 @@ pub(super) mod tests {
 
     fn sink(dir: &std::path::Path, max_bytes: u64, max_files: u32) -> LogFiles {
         let path = dir.join("log").to_string_lossy().into_owned();
-        let (a, b) = (pipe2(OFlag::O_CLOEXEC).expect("pipe").0, pipe2(OFlag::O_CLOEXEC).expect("pipe").0);
+        let a = pipe2(OFlag::O_CLOEXEC).expect("pipe").0;
+        let b = pipe2(OFlag::O_CLOEXEC).expect("pipe").0;
         Task::open(1, &LogSpec { path, max_bytes, max_files }, Some([a, b])).expect("open").sink
     }
 
@@ -277,8 +279,9 @@ pub(super) mod tests {
         let text = format!("one\n\ntwo {}\nthree", "x".repeat(2 * MAX_LINE_BYTES));
         for piece in [1, 7, 4096, READ_BYTES] {
             let dir = tempfile::tempdir().expect("tempdir");
-            let (mut lines, mut carry, mut sink) =
-                (lines(), Vec::with_capacity(MAX_LINE_BYTES), sink(dir.path(), 0, 1));
+            let mut lines = lines();
+            let mut carry = Vec::with_capacity(MAX_LINE_BYTES);
+            let mut sink = sink(dir.path(), 0, 1);
             text.as_bytes().chunks(piece).for_each(|chunk| lines.log_output(b"stdout", &mut carry, chunk, &mut sink));
             lines.finish(b"stdout", &mut carry, &mut sink);
             let log = read(dir.path(), "log");
@@ -296,7 +299,9 @@ pub(super) mod tests {
     #[test]
     fn files_are_rotated_and_bounded() {
         let dir = tempfile::tempdir().expect("tempdir");
-        let (mut lines, mut carry, mut sink) = (lines(), Vec::with_capacity(MAX_LINE_BYTES), sink(dir.path(), 300, 3));
+        let mut lines = lines();
+        let mut carry = Vec::with_capacity(MAX_LINE_BYTES);
+        let mut sink = sink(dir.path(), 300, 3);
         for number in 0..40 {
             lines.log_output(b"stderr", &mut carry, format!("line {number}\n").as_bytes(), &mut sink);
         }
@@ -330,7 +335,9 @@ pub(super) mod tests {
     #[test]
     fn a_full_disk_costs_whole_lines_and_tears_none() {
         let dir = small_disk(64 << 10);
-        let (mut lines, mut carry, mut sink) = (lines(), Vec::with_capacity(MAX_LINE_BYTES), sink(dir.path(), 0, 1));
+        let mut lines = lines();
+        let mut carry = Vec::with_capacity(MAX_LINE_BYTES);
+        let mut sink = sink(dir.path(), 0, 1);
         let mut take = |sink: &mut LogFiles, from: usize, to: usize| {
             // Write many lines at once, so that the disk becomes full in the middle of a line.
             let text: String = (from..to).map(|number| format!("line {number} {}\n", "x".repeat(997))).collect();
@@ -366,7 +373,9 @@ pub(super) mod tests {
     #[test]
     fn a_rotation_without_room_for_a_new_file_keeps_the_former_ones() {
         let dir = small_disk(1 << 20);
-        let (mut lines, mut carry, mut sink) = (lines(), Vec::with_capacity(MAX_LINE_BYTES), sink(dir.path(), 100, 3));
+        let mut lines = lines();
+        let mut carry = Vec::with_capacity(MAX_LINE_BYTES);
+        let mut sink = sink(dir.path(), 100, 3);
         let mut take = |sink: &mut LogFiles, number: usize| {
             lines.log_output(b"stdout", &mut carry, format!("{number} {}\n", "x".repeat(60)).as_bytes(), sink);
         };

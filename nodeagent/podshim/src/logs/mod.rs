@@ -337,7 +337,8 @@ impl Thread {
     }
 
     fn serve(&mut self, data: u64, hung_up: bool) {
-        let (slot, number) = ((data >> 1) as usize, (data & 1) as usize);
+        let slot = (data >> 1) as usize;
+        let number = (data & 1) as usize;
         let source = self.slots.get(slot).and_then(|task| task.as_ref()?.streams.get(number)?.pipe.as_ref());
         let Some(read) = source.map(|mut pipe| pipe.read(&mut self.input)) else { return };
         // A user may have attached just before this output was written, so the user's taps must be added first.
@@ -391,7 +392,8 @@ mod tests {
         let dir = tempfile::tempdir().expect("tempdir");
         std::os::unix::fs::symlink("/dev/null", dir.path().join("log")).expect("link");
         let path = dir.path().join("log").to_string_lossy().into_owned();
-        let (a, b) = (pipe2(OFlag::O_CLOEXEC).expect("pipe").0, pipe2(OFlag::O_CLOEXEC).expect("pipe").0);
+        let a = pipe2(OFlag::O_CLOEXEC).expect("pipe").0;
+        let b = pipe2(OFlag::O_CLOEXEC).expect("pipe").0;
         let opened = Task::open(1, &LogSpec { path, ..LogSpec::default() }, Some([a, b]));
         assert_eq!(opened.expect_err("a link").raw_os_error(), Some(libc::ELOOP));
     }
@@ -400,7 +402,8 @@ mod tests {
     fn a_tap_gets_all_output_that_comes_after_it() {
         let dir = tempfile::tempdir().expect("tempdir");
         let spec = LogSpec { path: dir.path().join("log").to_string_lossy().into_owned(), ..LogSpec::default() };
-        let (mut logger, pipe) = (Logger::start().expect("start"), || pipe2(OFlag::O_CLOEXEC).expect("pipe"));
+        let mut logger = Logger::start().expect("start");
+        let pipe = || pipe2(OFlag::O_CLOEXEC).expect("pipe");
         for id in 0..500 {
             let ((from_container, out), (from_tap, tap)) = (pipe(), pipe());
             logger.add(Task::open(id, &spec, Some([from_container, pipe().0])).expect("open")).expect("add");

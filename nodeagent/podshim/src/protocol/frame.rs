@@ -88,7 +88,8 @@ mod tests {
             put_frame(&kill(), &mut stream).expect("short");
         }
         for piece in 1..stream.len() {
-            let (mut bytes, mut seen) = (Vec::new(), 0);
+            let mut bytes = Vec::new();
+            let mut seen = 0;
             for chunk in stream.chunks(piece) {
                 bytes.extend_from_slice(chunk);
                 while let Some(request) = take_frame::<Request>(&mut bytes).expect("good") {

@@ -92,7 +92,9 @@ impl Supervisor {
         let input = container.stdin.as_ref().filter(|_| attach.stdin && container.spec.stdin);
         let input = input.map(copy).transpose()?;
         let exit_code = container.exit_code_for_client();
-        let (pid, log, terminal) = (container.pid(), container.log, container.spec.terminal.is_some());
+        let pid = container.pid();
+        let log = container.log;
+        let terminal = container.spec.terminal.is_some();
         // Only the first client can get the first output. The container must not wait for a second client.
         let first_output = self.containers.get_mut(&attach.name).and_then(Container::end_first_output);
         let outputs = match first_output.filter(|_| attach.from_start) {

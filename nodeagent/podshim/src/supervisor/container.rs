@@ -548,7 +548,8 @@ impl Supervisor {
         }
         // This does not close the terminal: the log thread has its own handle and reads the last output from it.
         container.stdin = None;
-        let (now_ms, output_state) = (now_ms(), container.output_state());
+        let now_ms = now_ms();
+        let output_state = container.output_state();
         container.phase = Phase::Ending {
             ended,
             since_ms: now_ms,

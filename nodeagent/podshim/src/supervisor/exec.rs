@@ -190,7 +190,8 @@ impl Supervisor {
         let common = Common { joins, stdio, reporter: Reporter(reporter.into()) };
         let pid = self.in_pid_namespace_of(pid_namespace, |this| {
             this.fork(Role::Exec(request_id.client), CloneFlags::empty(), (common, report), |common| {
-                let (argv, env) = (&exec.argv, &env);
+                let argv = &exec.argv;
+                let env = &env;
                 let is_probe = exec.is_probe;
                 let child = ExecChild { spec: &spec, argv, env, init: init.as_fd(), namespaces, range, is_probe };
                 child::exec(&child, common)
@@ -208,7 +209,8 @@ impl Supervisor {
         let (master, terminal) = terminal::open_in(pid, owner, window)?;
         let copy = |fd: &OwnedFd| fd.try_clone().node("copy a descriptor", "");
         let input = if stdin { Some(copy(&master)?) } else { None };
-        let (stdin, stdout) = (copy(&terminal)?, copy(&terminal)?);
+        let stdin = copy(&terminal)?;
+        let stdout = copy(&terminal)?;
         let stdio = Stdio { stdin, stdout, stderr: terminal, terminal: true };
         Ok((stdio, SupervisorEnds { outputs: [Some(master), None], input }))
     }
@@ -376,7 +378,8 @@ impl Supervisor {
                 continue;
             }
             session.unwatch(&self.epoll);
-            let (request, code) = (session.request, session.exited.unwrap_or(0));
+            let request = session.request;
+            let code = session.exited.unwrap_or(0);
             client.exec = None;
             client.respond(request, output_response(Output::Exited(code)));
             client.finishing = true;

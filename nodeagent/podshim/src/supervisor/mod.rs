@@ -431,7 +431,8 @@ mod tests {
 
     #[test]
     fn processes_that_cannot_die_are_looked_at_ever_less_often() {
-        let (mut looks, mut age_ms) = (Vec::new(), 0);
+        let mut looks = Vec::new();
+        let mut age_ms = 0;
         while age_ms < 4_000 {
             looks.push(age_ms);
             age_ms += check_pause_ms(age_ms);

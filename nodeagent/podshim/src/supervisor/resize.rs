@@ -114,7 +114,8 @@ mod tests {
         let cgroups = Cgroups::detect().expect("cgroups are mounted");
         let root = format!("minipod-test-undo-{}", std::process::id());
         let pod = cgroups.pod(&root, "pod");
-        let (first, second) = (pod.child("a.0"), pod.child("b.0"));
+        let first = pod.child("a.0");
+        let second = pod.child("b.0");
         // The kernel refuses a quota below 1 ms.
         let changes = [(&pod, 80_000), (&first, 70_000), (&second, 1)].map(|(group, quota_us)| {
             group.create(&quota(20_000)).expect("create (needs root and a writable /sys/fs/cgroup)");

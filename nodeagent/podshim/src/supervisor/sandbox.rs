@@ -278,7 +278,8 @@ impl Supervisor {
             return self.check_again_in(check_pause_ms(now_ms().saturating_sub(self.sandbox.ended_ms)));
         }
         self.sandbox.end_reported = true;
-        let (sandbox, message) = (self.sandbox.attempt(), self.sandbox.message.clone());
+        let sandbox = self.sandbox.attempt();
+        let message = self.sandbox.message.clone();
         self.journal.append(EventKind::SandboxEnded(SandboxEnded { sandbox, message }));
         self.state_changed = true;
     }

@@ -234,7 +234,8 @@ impl Pod {
     pub fn of_spare() -> Self {
         Self::spawn_by(|dir, uid, root| {
             let spare = Spare::start();
-            let (path, pause) = (dir.to_string_lossy(), pause());
+            let path = dir.to_string_lossy();
+            let pause = pause();
             let pause = pause.to_string_lossy();
             spare.call(dir, &["--dir", &*path, "--uid", uid, "--cgroup-root", root, "--pause", &*pause]);
             (spare.process, spare.network)
@@ -346,7 +347,8 @@ impl Pod {
     }
 
     pub fn run_spec(&mut self, spec: ContainerSpec) -> (Ended, String) {
-        let (name, attempt) = (spec.name.clone(), spec.attempt);
+        let name = spec.name.clone();
+        let attempt = spec.attempt;
         self.start(spec);
         let ended = self.agent.ended(&name);
         (ended, self.output(&name, attempt))
@@ -360,7 +362,8 @@ impl Pod {
         let complete = &log[..log.rfind('\n').map_or(0, |end| end + 1)];
         for line in complete.lines() {
             let mut parts = line.splitn(4, ' ').skip(2);
-            let (tag, content) = (parts.next().expect("a tag"), parts.next().unwrap_or(""));
+            let tag = parts.next().expect("a tag");
+            let content = parts.next().unwrap_or("");
             text.push_str(content);
             if tag == "F" {
                 text.push('\n');
@@ -510,7 +513,8 @@ impl Process {
 
     /// Reads everything until the end: stdout, stderr and the exit code.
     pub fn finish(&mut self) -> (Vec<u8>, Vec<u8>, i32) {
-        let (mut out, mut err) = (Vec::new(), Vec::new());
+        let mut out = Vec::new();
+        let mut err = Vec::new();
         loop {
             match self.next() {
                 Output::Stdout(data) => out.extend(data),

@@ -108,7 +108,8 @@ mod tests {
 
     #[test]
     fn the_default_profile_on_arm64_refuses_only_calls_that_it_refuses_on_amd64() {
-        let (on_arm64, on_amd64) = (filter(&default::profile(), &ARM64), filter(&default::profile(), &AMD64));
+        let on_arm64 = filter(&default::profile(), &ARM64);
+        let on_amd64 = filter(&default::profile(), &AMD64);
         let is_refused_on_amd64 = |name: &str| {
             let refuses = |known: &Architecture| known.number(name).map(|it| answer(&on_amd64, known, it) == REFUSED);
             AMD64.architectures.iter().find_map(refuses) == Some(true)
@@ -125,7 +126,11 @@ mod tests {
     fn the_default_profile_lets_32_bit_arm_programs_start() {
         let filter = filter(&default::profile(), &ARM64);
         let arm = &ARM64.architectures[1];
-        let (read, mount, set_tls, cacheflush, usr26) = (3, 21, 0xf_0005, 0xf_0002, 0xf_0003);
+        let read = 3;
+        let mount = 21;
+        let set_tls = 0xf_0005;
+        let cacheflush = 0xf_0002;
+        let usr26 = 0xf_0003;
         for (number, wanted) in [
             (read, libc::SECCOMP_RET_ALLOW),
             (mount, REFUSED),

@@ -198,9 +198,11 @@ impl Code {
         if yes == no {
             return yes;
         }
-        let (yes, no) = (self.reachable(yes), self.reachable(no));
+        let yes = self.reachable(yes);
+        let no = self.reachable(no);
         let offset_to = |code: &Self, target| u8::try_from(code.distance(target)).unwrap_or(u8::MAX);
-        let (yes, no) = (offset_to(self, yes), offset_to(self, no));
+        let yes = offset_to(self, yes);
+        let no = offset_to(self, no);
         self.push(code, yes, no, k)
     }
 
@@ -236,7 +238,8 @@ impl Code {
             _ => {
                 let (low, high) = ranges.split_at(ranges.len() / 2);
                 let first = high[0].first;
-                let (high, low) = (self.tree(high, otherwise), self.tree(low, otherwise));
+                let high = self.tree(high, otherwise);
+                let low = self.tree(low, otherwise);
                 self.branch(IF_NOT_LESS, first, high, low)
             }
         }
@@ -345,7 +348,9 @@ pub(super) mod tests {
                 if offset % 8 == 0 { argument as u32 } else { (argument >> 32) as u32 }
             }
         };
-        let (mut at, mut accumulator, mut steps) = (0, 0, 0);
+        let mut at = 0;
+        let mut accumulator = 0;
+        let mut steps = 0;
         loop {
             steps += 1;
             let (code, yes, no, k) = instructions[at];

@@ -182,7 +182,8 @@ mod tests {
             let set = capabilities.iter().map(|name| capability_bit(name).expect("known")).sum();
             profiles.filter(&Choice::RuntimeDefault, set).expect("a filter")
         };
-        let (plain, admin) = (of(&[]), of(&["SYS_ADMIN"]));
+        let plain = of(&[]);
+        let admin = of(&["SYS_ADMIN"]);
         let refused = |errno: i32| libc::SECCOMP_RET_ERRNO | errno.cast_unsigned();
         let allowed = libc::SECCOMP_RET_ALLOW;
         for (call, first, wanted) in [

@@ -221,7 +221,8 @@ impl Entry {
                 numbers.ok_or_else(|| invalid("minKernel", version, "major.minor such as 4.8"))?;
             Ok::<bool, ProfileError>(facts.kernel >= min_version)
         };
-        let (includes, excludes) = (&self.includes, &self.excludes);
+        let includes = &self.includes;
+        let excludes = &self.excludes;
         for capability in &includes.caps {
             if !has_capability(capability)? {
                 return Ok(false);

@@ -60,7 +60,8 @@ impl NodeGateway {
     #[must_use]
     pub fn load(network: Arc<NodeNetwork>, paths: &Paths, launcher: Launcher) -> Self {
         let table = Mutex::new(Table::load(&paths.gateway()));
-        let (paths, launcher) = (paths.clone(), Mutex::new(launcher));
+        let paths = paths.clone();
+        let launcher = Mutex::new(launcher);
         Self { network, paths, table, launcher, changed: Notify::new(), wants_log: Notify::new() }
     }
 
@@ -92,7 +93,8 @@ impl NodeGateway {
         let mut has_failed = false;
         loop {
             while lock(&self.table).has_access_log() {
-                let (paths, dir) = (paths.clone(), access_log::directory(dirs));
+                let paths = paths.clone();
+                let dir = access_log::directory(dirs);
                 let copy = move || {
                     // The node's status already says why no gateway answers.
                     let lines = ask(&paths, &serde_json::to_vec(&Question::LogLines)?).unwrap_or_default();

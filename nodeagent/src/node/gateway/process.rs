@@ -55,7 +55,8 @@ fn run(dir: &Path, ports: &[u16], netns: &Path, cgroups: &[OsString]) -> Outcome
     }
     let threads = std::thread::available_parallelism().map_or(1, NonZero::get).min(MAX_THREADS);
     let open = |port| ports.contains(&port).then(|| take_listener(dir, port)).transpose();
-    let (http, https) = (open(HTTP_PORT)?, open(HTTPS_PORT)?);
+    let http = open(HTTP_PORT)?;
+    let https = open(HTTPS_PORT)?;
     let inner = InnerSockets { address: Ipv4Addr::UNSPECIFIED.into(), inherited: inner_listeners(dir, netns) };
     let control = open_control(dir)?;
     // This moves only the calling thread, so it must come before the first other thread.

@@ -78,7 +78,8 @@ impl NodeAddresses {
     /// After each round, `report` gets the node's state. Never returns.
     pub async fn keep(self: &Arc<Self>, is_connected: impl Fn() -> bool, report: impl Fn(Option<NodeMovingAddresses>)) {
         loop {
-            let (this, is_connected) = (Arc::clone(self), is_connected());
+            let this = Arc::clone(self);
+            let is_connected = is_connected();
             // An error means that the agent is ending.
             let status = tokio::task::spawn_blocking(move || this.follow(is_connected)).await.unwrap_or_default();
             let is_needed = status.is_some();

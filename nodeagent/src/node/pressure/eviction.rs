@@ -248,7 +248,8 @@ fn message(crossed: &CrossedThreshold, pod: &PodUse) -> String {
         "inodes" | "pids" => amount.to_string(),
         _ => Quantity::from_size(amount).to_string(),
     };
-    let (limit, left) = (text(threshold.amount.of(value.capacity)), text(value.available));
+    let limit = text(threshold.amount.of(value.capacity));
+    let left = text(value.available);
     let mut message =
         format!("The node was low on resource: {resource}. Threshold quantity: {limit}, available: {left}. ");
     for (name, memory, disk) in &pod.containers {
@@ -258,7 +259,8 @@ fn message(crossed: &CrossedThreshold, pod: &PodUse) -> String {
             _ => continue,
         };
         if used > requested {
-            let (used, requested) = (text(used), text(requested));
+            let used = text(used);
+            let requested = text(requested);
             message.push_str(&format!(
                 "Container {name} was using {used}, request is {requested}, has larger consumption of {resource}. "
             ));
@@ -342,7 +344,8 @@ mod tests {
 
     fn pod(name: &str, priority: i32, memory: (u64, u64), disk: (u64, u64), inodes: u64) -> (Uid, PodUse) {
         let of = |(used, requested)| Use { used, requested };
-        let (memory, disk) = (of(memory), of(disk));
+        let memory = of(memory);
+        let disk = of(disk);
         let containers = vec![("app".to_owned(), memory, disk)];
         let tasks = 10 - inodes.min(10);
         let pod = PodUse { name: name.into(), priority, grace_ms: 30_000, memory, disk, inodes, tasks, containers };

@@ -115,7 +115,8 @@ impl FromStr for Limits {
             let (signal, amount) = part
                 .split_once('<')
                 .ok_or_else(|| format!("{part:?}: want SIGNAL<AMOUNT, such as memory.available<100Mi"))?;
-            let (signal, amount) = (Signal::parse(signal.trim())?, parse_amount(amount.trim())?);
+            let signal = Signal::parse(signal.trim())?;
+            let amount = parse_amount(amount.trim())?;
             if all.iter().any(|(known, _)| *known == signal) {
                 return Err(format!("{signal} is there twice"));
             }

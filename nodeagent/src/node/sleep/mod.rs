@@ -124,7 +124,8 @@ impl NodeSleep {
         let has_table = lock(&self.rules).is_intact();
         let sleepers = lock(&self.sleepers);
         let watch = sleepers.watch_of(uid, Instant::now());
-        let (visits, ignored) = (sleepers.visitors(uid), sleepers.watched().ignored);
+        let visits = sleepers.visitors(uid);
+        let ignored = sleepers.watched().ignored;
         drop(sleepers);
         let found = watch.filter(|_| has_table).map(|(pod, time)| use_of(&self.bridge, pod, time, &ignored));
         Ok(PodUse { visits, ..found.transpose()?.unwrap_or_default() })

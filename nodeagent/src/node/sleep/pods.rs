@@ -283,7 +283,8 @@ mod tests {
 
     #[test]
     fn an_ignored_connection_delays_the_freeze_only_for_its_last_answer() {
-        let (mut sleepers, start) = (Sleepers::default(), Instant::now());
+        let mut sleepers = Sleepers::default();
+        let start = Instant::now();
         let rest = sleepers.add("a", Wish { address: POD, after: AFTER, depth: Depth::Freeze, ignored: None }, start);
         assert_eq!([(); 3].map(|()| look(&mut sleepers, AFTER, start + AFTER)), [0; 3]);
         let end = start + AFTER + LAST_ANSWERS;

@@ -123,7 +123,8 @@ fn resolve_value_from(
 /// Reads a value from a file that a previously started container has written (`fileKeyRef`, KEP-3721). If the file
 /// exists it must be valid, even if the reference is optional.
 fn from_file(name: &str, file: &FileKeySelector, facts: &PodFacts) -> Result<Option<String>, ConfigError> {
-    let (volume, path) = (file.volume_name.clone(), file.path.clone());
+    let volume = file.volume_name.clone();
+    let path = file.path.clone();
     let wrong = |why: String| ConfigError::EnvFile { variable: name.to_owned(), volume, path, why };
     let dir = facts.volumes.get(&file.volume_name);
     let Some(dir) = dir else { return Err(wrong("the pod has no such volume".to_owned())) };

@@ -60,7 +60,8 @@ pub fn read(volume: &Path, path: &str) -> Result<Option<BTreeMap<String, String>
 /// Parses the variables. If a name occurs several times the last value counts, as in a shell.
 fn parse(text: &str) -> Result<BTreeMap<String, String>, String> {
     let mut values = BTreeMap::new();
-    let (mut rest, mut line) = (text, 1);
+    let mut rest = text;
+    let mut line = 1;
     loop {
         let blanks = rest.len() - rest.trim_start_matches([' ', '\t', '\n']).len();
         line += rest[..blanks].matches('\n').count();

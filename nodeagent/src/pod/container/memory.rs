@@ -150,7 +150,8 @@ mod tests {
             ("app:1Gi app:1Gi", "4Gi", "750 750"),
             ("sidecar:- app:2Gi", "4Gi", "625 625"),
         ] {
-            let (mut spec, mut made) = (PodSpec::default(), Vec::new());
+            let mut spec = PodSpec::default();
+            let mut made = Vec::new();
             if !of_pod.is_empty() {
                 spec.resources = Some(Box::new(requirements(&[("memory", of_pod)], &[])));
             }

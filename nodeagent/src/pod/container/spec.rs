@@ -155,8 +155,8 @@ pub fn sandbox(
 /// root does not get them.
 fn default_sysctls(spec: &PodSpec) -> Vec<Sysctl> {
     let sysctl = |name: &str, value: &str| Sysctl { name: name.to_owned(), value: value.to_owned() };
-    let (ports, pings) =
-        (sysctl("net.ipv4.ip_unprivileged_port_start", "0"), sysctl("net.ipv4.ping_group_range", "0 2147483647"));
+    let ports = sysctl("net.ipv4.ip_unprivileged_port_start", "0");
+    let pings = sysctl("net.ipv4.ping_group_range", "0 2147483647");
     match (spec.host_network, spec.has_own_users()) {
         (true, _) => Vec::new(),
         // No sysctl for pings: its range includes group ids that the pod's user namespace does not have.

@@ -259,7 +259,8 @@ fn stop_signal(container: &Container, image: Option<&ImageRecord>) -> i32 {
 }
 
 pub(super) async fn resize(job: &Job, runs: &[(String, u32)]) -> Result<StepOutput, StepError> {
-    let (mut containers, mut applied) = (Vec::new(), Vec::new());
+    let mut containers = Vec::new();
+    let mut applied = Vec::new();
     for (name, attempt) in runs {
         let container = container(job, name)?;
         let resources = Resources::of_cgroup(job.pod.spec(), &container);

@@ -62,7 +62,8 @@ async fn mount_with_warning(job: &Job, volume: String) -> Result<(), StepError> 
 async fn mount_one(job: &Job, volume: String) -> Result<(), StepError> {
     let kubelet_dirs = job.host.kubelet_dirs.clone();
     blocking(move || Ok(kubelet_dirs.prepare()?)).await?;
-    let (namespace, pod) = (job.pod.namespace().to_owned(), job.pod.name().to_owned());
+    let namespace = job.pod.namespace().to_owned();
+    let pod = job.pod.name().to_owned();
     let name = PodVolumeName { namespace, pod, uid: job.uid.0.clone(), volume: volume.clone() };
     let request = MountRequest { name, fs_group: fs_group(&job.pod), given_up: &job.given_up };
     let mounted = match job.host.mounter.mount(request).await {

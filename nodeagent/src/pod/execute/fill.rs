@@ -25,7 +25,8 @@ pub(super) async fn fill_volumes(job: &Job) -> Result<(), StepError> {
         blocking(move || Ok(std::fs::write(&sign, b"").map_err(file_error("create", &sign))?)).await?;
         for volume in uploaded {
             if lacks_content(job, volume).await? {
-                let (namespace, pod) = (job.pod.namespace().to_owned(), job.pod.name().to_owned());
+                let namespace = job.pod.namespace().to_owned();
+                let pod = job.pod.name().to_owned();
                 return Err(StepError::AwaitsUpload { namespace, pod, volume: volume.name.clone() });
             }
         }
@@ -40,8 +41,9 @@ pub(super) async fn fill_volumes(job: &Job) -> Result<(), StepError> {
             let layers = job.host.images.store.lower_dirs(&image);
             let users: Option<IdRange> = job.host.security.users_of(&job.uid).filter(|_| is_in_memory(volume));
             let group = fs_group(&job.pod).map(|group| stored_id(users, group));
-            let (dir, mount_point, path) =
-                (job.paths().volume(&volume.name), job.paths().fill_image(), path.to_owned());
+            let dir = job.paths().volume(&volume.name);
+            let mount_point = job.paths().fill_image();
+            let path = path.to_owned();
             let copy = move |stop: &AtomicBool| {
                 let Some(empty) = EmptyVolume::open(&dir, group, stop)? else { return Ok(false) };
                 let Some(from) = open_directory(&layers, &mount_point, &path)? else { return Ok(false) };

@@ -67,7 +67,9 @@ async fn obtain_pinned_image(
     helper: &PodHelper,
 ) -> Result<(Arc<ImageRecord>, ImageOrigin, String), StepError> {
     let container = container(job, &helper.run_name)?;
-    let (tag, policy, cluster) = (&container.image, container.image_pull_policy.as_str(), &job.host.images.cluster);
+    let tag = &container.image;
+    let policy = container.image_pull_policy.as_str();
+    let cluster = &job.host.images.cluster;
     // A webhook may have given this pod another image than the others.
     let pin = helper.pinned_image.clone().filter(|pin| pin.name == *tag);
     let pin = pin.or_else(|| job.record.containers.get(&helper.run_name)?.helper_image());
@@ -86,7 +88,8 @@ async fn obtain_pinned_image(
     let is_other =
         |pin: &PinnedImage| pin.id != image.id.as_str() && cluster.id_of(&pin.id).as_ref() != Some(&image.id);
     if let Some(PinnedImage { id, .. }) = pin.filter(|pin| pin.digest.is_empty() && is_other(pin)) {
-        let (revision, source) = (helper.revision, helper.source.to_lowercase());
+        let revision = helper.revision;
+        let source = helper.source.to_lowercase();
         return Err(StepError::Config(format!(
             "image {tag:?} is {} on this node, but revision {revision} has {id}; load that image, or release the new \
              one: minictl rollout restart {source}",
@@ -133,7 +136,8 @@ pub(super) async fn prepare_network(job: &Job, helper: &PodHelper) -> Result<(),
     if helper.overlaps && spec.helper_from(&helper.source, Role::Predecessor).is_some() {
         netns = Some(sandbox_netns(job).await?);
     }
-    let (job, name) = (job.clone(), helper.run_name.clone());
+    let job = job.clone();
+    let name = helper.run_name.clone();
     let work = move || {
         let written = netns.map_or(Ok(()), |netns| netns.run(|| std::fs::write(MIGRATE_REQUESTS, "1"))?);
         if let Err(error) = written {
@@ -149,7 +153,8 @@ pub(super) async fn prepare_network(job: &Job, helper: &PodHelper) -> Result<(),
 /// Leaves out the ports that the gateway or WireGuard has, and then returns the reason.
 fn forward_ports(job: &Job) -> Result<Option<String>, StepError> {
     let Some(network) = job.host.network.now().filter(|_| !job.pod.spec().host_network) else { return Ok(None) };
-    let (mut mappings, mut refusal) = (port_mappings(&job.pod).map_err(StepError::Config)?, None);
+    let mut mappings = port_mappings(&job.pod).map_err(StepError::Config)?;
+    let mut refusal = None;
     mappings.retain(|it| check_host_port(&job.host.paths, &network, it).map_err(|why| refusal = Some(why)).is_ok());
     network.change_ports(&job.uid.0, &mappings).map_err(StepError::Network)?;
     Ok(refusal)
@@ -162,7 +167,8 @@ pub(super) async fn remove(job: Job, name: String) -> Result<StepOutput, StepErr
         Err(error) => return Err(StepError::Shim(error)),
     }
     blocking(move || {
-        let (spec, paths) = (job.pod.spec(), job.paths());
+        let spec = job.pod.spec();
+        let paths = job.paths();
         let facts = job.record.containers.get(&name).and_then(|it| it.helper.clone()).unwrap_or_default();
         let volumes = facts.volumes.iter().filter(|volume| spec.volumes.iter().all(|it| it.name != **volume));
         let is_needed =

@@ -76,7 +76,8 @@ pub(super) async fn obtain_image(
     policy: &str,
     name: &str,
 ) -> Result<(Arc<ImageRecord>, ImageOrigin), StepError> {
-    let (images, puller) = (&job.host.images.store, &job.host.images.puller);
+    let images = &job.host.images.store;
+    let puller = &job.host.images.puller;
     let objects = job.host.sources.of_pod(&job.pod);
     let data_of = |name: &str| objects.get(&Source::Secret(name.to_owned())).map(|content| &content.data);
     let (mut keys, mut problems) = secrets::credentials(&job.pod, data_of);
@@ -127,7 +128,8 @@ async fn obtain_version(
         return Ok((record, ImageOrigin::Present));
     }
     job.add_event(name, "Pulling", format!("Pulling image \"{image}\" from the cluster"));
-    let (began_ms, progress) = (boot_ms(), Progress::default());
+    let began_ms = boot_ms();
+    let progress = Progress::default();
     let fetched = tokio::select! {
         fetched = images.fetch(&wanted, &progress) => fetched,
         never = report_progress(job, name, image, &progress, FETCH_WAITS) => match never {},

@@ -32,7 +32,8 @@ pub(super) async fn wait(job: &Job, name: &str, attempt: u32) -> Result<StepOutp
     let of_pod = Cgroups::detect()?.pod(job.host.cgroup_root(), &job.uid.0);
     for pause_ms in PAUSES_MS {
         tokio::time::sleep(Duration::from_millis(pause_ms)).await;
-        let (group, ports) = (of_pod.child(&format!("{name}.{attempt}")), ports.clone());
+        let group = of_pod.child(&format!("{name}.{attempt}"));
+        let ports = ports.clone();
         if tokio::task::spawn_blocking(move || has_listener(&group.processes(), &ports))
             .await
             .map_err(|_| StepError::Interrupted)?
@@ -88,7 +89,8 @@ mod tests {
         for address in ["127.0.0.1:0", "[::1]:0"] {
             let socket = TcpListener::bind(address).expect("listen");
             let port = socket.local_addr().expect("an address").port();
-            let (own, parent) = (std::process::id(), std::os::unix::process::parent_id());
+            let own = std::process::id();
+            let parent = std::os::unix::process::parent_id();
             // The kernel may skip a line of its table while other listeners come and go.
             assert!((0..10).any(|_| has_listener(&[own], &[port])), "{address}");
             assert!(!has_listener(&[own], &[1]), "another port");

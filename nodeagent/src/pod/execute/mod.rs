@@ -244,7 +244,8 @@ fn container<'a>(job: &'a Job, name: &str) -> Result<Cow<'a, Container>, StepErr
 /// Fetches the images and tokens that volumes contain, and then creates the volumes. `owner` is the run name of a
 /// helper, or empty for the pod's own volumes. Returns the ids of the images, by volume.
 async fn prepare_volumes(job: Job, owner: &str) -> Result<BTreeMap<String, String>, StepError> {
-    let (mut images, mut lowers) = (BTreeMap::new(), BTreeMap::new());
+    let mut images = BTreeMap::new();
+    let mut lowers = BTreeMap::new();
     let volumes: Vec<_> = volumes_of(job.pod.spec(), job.pod.spec().helper_run_as(owner)).collect();
     let needs_tokens = owner.is_empty() || volumes.iter().any(|volume| volume.projected.is_some());
     let external = Box::pin(external_volumes::mount(&job, &volumes)).await?;

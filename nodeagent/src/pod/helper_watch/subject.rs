@@ -66,7 +66,8 @@ impl Subject {
     pub fn new(name: &str, container: Option<&Container>, was_ready: bool) -> Self {
         let series =
             |kind: Kind| Some(Series { threshold: failure_threshold(kind.of(container?)?), ..Series::default() });
-        let (readiness, liveness) = (series(Kind::Readiness), series(Kind::Liveness));
+        let readiness = series(Kind::Readiness);
+        let liveness = series(Kind::Liveness);
         Self { name: name.to_owned(), was_ready, excuse: Excuse::Nothing, readiness, liveness }
     }
 
@@ -131,7 +132,8 @@ impl Subject {
 
 /// A container's last crash, if it has not yet run twice as long as it did then.
 pub(super) fn recent_crash(state: &ObservedContainer, now_wall_ms: u64) -> Option<&Ended> {
-    let (run, previous) = (state.run.as_ref()?, state.previous.as_ref()?);
+    let run = state.run.as_ref()?;
+    let previous = state.previous.as_ref()?;
     let lasted_ms = previous.finished_wall_ms.saturating_sub(previous.started_wall_ms);
     let relapse_ms = lasted_ms.saturating_mul(2).clamp(MIN_RELAPSE_MS, MAX_RELAPSE_MS);
     let is_crash = matches!(previous.reason.as_str(), "Error" | "Completed" | "OOMKilled");

@@ -75,7 +75,9 @@ impl Timeline {
         for (run_name, role) in [("v1", "Predecessor"), ("v2", "Current")] {
             let container =
                 Container { name: "helper".into(), restart_policy: "Always".into(), ..Container::default() };
-            let (run_name, role, container) = (run_name.into(), role.into(), Some(container));
+            let run_name = run_name.into();
+            let role = role.into();
+            let container = Some(container);
             pod.spec_mut().helpers.push(PodHelper {
                 run_name,
                 role,
@@ -155,7 +157,9 @@ fn describe(second: u64, (report, is_over): &(PodHelperWatch, bool)) -> String {
 
 fn reports_of(probe: &str, events: &str) -> String {
     let mut timeline = Timeline::new(probe);
-    let (mut behaviour, mut last, mut reports) = ("works", Default::default(), Vec::new());
+    let mut behaviour = "works";
+    let mut last = Default::default();
+    let mut reports = Vec::new();
     let events = format!("0 v1, {} app, 103 v2, 105 alone, {events}", if events.contains("late") { 106 } else { 0 });
     for second in 0..330 {
         timeline.now_ms = second * 1000;

@@ -196,7 +196,8 @@ impl<'a> Version<'a> {
     /// in the moment between two versions: otherwise a large step would take all pods out of their Services at once.
     pub(super) fn holds_back_readiness(self) -> bool {
         let Some(current) = self.sibling(Role::Current) else { return false };
-        let (state, gates) = (current.state(), current.container.gates);
+        let state = current.state();
+        let gates = current.container.gates;
         let is_about_to_run = !(gates.readiness || gates.startup || matches!(state.image, Image::Failed { .. }))
             && (state.run.is_none() || current.was_replaced() || current.is_serving());
         let is_between_versions = is_about_to_run && self.sibling(Role::Predecessor).is_some_and(Self::was_replaced);

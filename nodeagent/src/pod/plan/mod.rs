@@ -171,7 +171,8 @@ impl Planner<'_> {
     fn reached_terminal(&mut self) -> Option<Terminal> {
         let since_ms = self.now_ms;
         let terminal = |succeeded, reason: &str, message: &str| {
-            let (reason, message) = (reason.to_owned(), message.to_owned());
+            let reason = reason.to_owned();
+            let message = message.to_owned();
             Some(Terminal { succeeded, reason, message, since_ms, grace_ms: None })
         };
         if let Some(evicted) = &self.spec.evicted {

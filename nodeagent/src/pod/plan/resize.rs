@@ -23,7 +23,8 @@ pub fn change(container: &ContainerSpecView, observed: &ObservedContainer) -> Ch
     let desired = container.resources;
     let cpu = |all: Resources| (all.cpu_request_milli, all.cpu_ceiling_milli());
     let memory = |all: Resources| (all.memory_request_bytes, all.memory_ceiling_bytes());
-    let (cpu_differs, memory_differs) = (cpu(current) != cpu(desired), memory(current) != memory(desired));
+    let cpu_differs = cpu(current) != cpu(desired);
+    let memory_differs = memory(current) != memory(desired);
     let policy = container.resize;
     if (cpu_differs && policy.cpu_restarts) || (memory_differs && policy.memory_restarts) {
         Change::Restart

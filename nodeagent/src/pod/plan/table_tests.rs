@@ -233,7 +233,8 @@ fn parse_run(observed: &mut ObservedPod, words: &[&str]) {
             ("running", _) => {}
             ("exit", code) => run.state = RunState::Ended(ended(code.parse().expect("exit code"))),
             ("starterror", _) => {
-                let (reason, message) = ("StartError".into(), "exec: no such file".into());
+                let reason = "StartError".into();
+                let message = "exec: no such file".into();
                 run.state = RunState::Ended(Ended { reason, message, ..ended(128) });
             }
             ("shutdown", code) => {

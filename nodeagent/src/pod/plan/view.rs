@@ -334,7 +334,9 @@ fn state_between_runs(
         if ended.reason == "StartError" {
             return Some(waiting("RunContainerError", &ended.message));
         }
-        let (delay_s, name, pod) = (state.backoff_ms.div_ceil(1000), container.public_name(), &spec.display_name);
+        let delay_s = state.backoff_ms.div_ceil(1000);
+        let name = container.public_name();
+        let pod = &spec.display_name;
         let message = format!("back-off {delay_s}s restarting failed container={name} pod={pod}");
         return Some(waiting("CrashLoopBackOff", &message));
     }
@@ -516,7 +518,8 @@ fn conditions(
         && spec.deletion.is_none()
         && let Some(cause) = super::sandbox_restart::cause(spec, observed)
     {
-        let (reason, message) = ("ContainerExited", super::sandbox_restart::message(cause));
+        let reason = "ContainerExited";
+        let message = super::sandbox_restart::message(cause);
         all.push(ConditionView { kind: super::sandbox_restart::RESTARTING, status: true, reason, message });
     }
     if terminal_reason.is_none() && spec.deletion.is_none() && super::resize::is_in_progress(spec, observed) {

@@ -62,7 +62,8 @@ async fn send(url: &Url, headers: &HeaderMap) -> Result<Answer, String> {
     for (name, value) in [(USER_AGENT, PROBE_USER_AGENT), (ACCEPT, "*/*"), (CONNECTION, "close")] {
         headers.entry(name).or_insert(HeaderValue::from_static(value));
     }
-    let (host, port) = (url.host_str().unwrap_or_default(), url.port_or_known_default().unwrap_or(80));
+    let host = url.host_str().unwrap_or_default();
+    let port = url.port_or_known_default().unwrap_or(80);
     let failed = |error: &(dyn std::error::Error + 'static)| format!("get {url}: {}", crate::report::chain(error));
     let own = url.port().map_or_else(|| host.to_owned(), |port| format!("{host}:{port}"));
     if !headers.contains_key(HOST) {

@@ -85,7 +85,9 @@ async fn exec(target: &Target, action: &ExecAction, is_probe: bool) -> Outcome {
     let Some(shim) = &target.shim else {
         return Outcome::Unknown("the pod's supervisor is not connected".to_owned());
     };
-    let (name, attempt, command) = (&target.container.name, target.attempt, &action.command);
+    let name = &target.container.name;
+    let attempt = target.attempt;
+    let command = &action.command;
     let began = match is_probe {
         true => shim.probe(name, attempt, command).await,
         // A hook may leave processes running, because some hooks exist to start them.

@@ -14,7 +14,10 @@ fn number(text: &str) -> i32 {
 fn run_case(input: &str) -> String {
     let mut container = Container::default();
     let mut outcomes: BTreeMap<Kind, Vec<char>> = BTreeMap::new();
-    let (mut until_s, mut ending_s, mut post_started_s, mut passed) = (60, u64::MAX, 0, false);
+    let mut until_s = 60;
+    let mut ending_s = u64::MAX;
+    let mut post_started_s = 0;
+    let mut passed = false;
     for line in input.lines().skip(1) {
         let words: Vec<&str> = line.split_whitespace().collect();
         let kind = match words[0] {
@@ -58,7 +61,8 @@ fn run_case(input: &str) -> String {
         }
     }
     let mut probes = Probes::of(&container, 0, 0, passed).expect("a probe");
-    let (mut out, mut is_kill_pending) = (String::new(), false);
+    let mut out = String::new();
+    let mut is_kill_pending = false;
     for now_s in 0..=until_s {
         let gate = Gate { post_started: now_s >= post_started_s, ending: is_kill_pending || now_s >= ending_s };
         for kind in probes.due(gate, now_s * 1000) {
@@ -87,7 +91,8 @@ fn timelines_are_those_of_the_tables() {
     let file = Path::new(env!("CARGO_MANIFEST_DIR")).join("testdata/probe/timelines.txt");
     let text = std::fs::read_to_string(&file).expect("read");
     let update = std::env::var_os("UPDATE_TESTDATA").is_some();
-    let (mut rewritten, mut failures) = (Vec::new(), String::new());
+    let mut rewritten = Vec::new();
+    let mut failures = String::new();
     for case in text.trim_end().split("\n\n") {
         let (input, expected) = case.split_once("\n----").unwrap_or((case, ""));
         let got = run_case(input);

@@ -61,7 +61,8 @@ async fn error_of(shim: &Shim, feature: &str) -> ShimError {
     let sandbox = SandboxSpec::default();
     let container = ContainerSpec { name: "app".to_owned(), ..ContainerSpec::default() };
     let argv = ["true".to_owned()];
-    let (plain, terminal) = (ExecStreams { stdin: false, terminal: None }, Some(Window::default()));
+    let plain = ExecStreams { stdin: false, terminal: None };
+    let terminal = Some(Window::default());
     let mount = Mount { sub_path: "a".to_owned(), ..Mount::default() };
     let users = Some(IdRange { first: 65_536, count: 65_536 });
     let failure = match feature {

@@ -347,7 +347,8 @@ impl Shim {
     ) -> Result<ExecProcess, ShimError> {
         let ExecStreams { stdin, terminal } = streams;
         self.require_level_if(terminal.is_some(), TERMINALS_SINCE, "terminals")?;
-        let (name, argv) = (name.to_owned(), argv.to_vec());
+        let name = name.to_owned();
+        let argv = argv.to_vec();
         let exec = protocol::Exec { name, attempt, argv, stdin, terminal, ..protocol::Exec::default() };
         self.begin_process("run the program", RequestKind::Exec(exec)).await
     }
@@ -358,7 +359,8 @@ impl Shim {
     /// # Errors
     /// As for [`Self::exec`].
     pub async fn probe(&self, name: &str, attempt: u32, argv: &[String]) -> Result<ExecProcess, ShimError> {
-        let (name, argv) = (name.to_owned(), argv.to_vec());
+        let name = name.to_owned();
+        let argv = argv.to_vec();
         let exec = protocol::Exec { name, attempt, argv, is_probe: true, ..protocol::Exec::default() };
         self.begin_process("run the program", RequestKind::Exec(exec)).await
     }

@@ -47,7 +47,8 @@ impl Worker {
         for name in listeners.iter_mut().flat_map(|listener| &mut listener.containers) {
             *name = format!("{name}.{}", self.observed.container(name).run.as_ref().map_or(0, |run| run.attempt));
         }
-        let (host, uid) = (self.host.clone(), self.uid.clone());
+        let host = self.host.clone();
+        let uid = self.uid.clone();
         async move {
             let began = Instant::now();
             for Listener { containers, ports } in listeners {

@@ -48,7 +48,8 @@ impl Worker {
             self.retry_with_new_spec();
         }
         self.compare_reported();
-        let (now_ms, now_wall_ms) = (boot_ms(), wall_ms());
+        let now_ms = boot_ms();
+        let now_wall_ms = wall_ms();
         self.adopt_terminal_phase((now_ms, now_wall_ms));
         let old = std::mem::replace(&mut self.spec, pod_spec_view(&self.pod));
         self.forget_old_images(&old);

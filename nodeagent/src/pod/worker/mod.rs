@@ -203,7 +203,8 @@ impl Worker {
                 && Arc::ptr_eq(&state.pod, &self.pod)
                 && state.shim == *shim;
             if !same {
-                let (pod, stages) = (self.pod.clone(), self.record.stages.clone());
+                let pod = self.pod.clone();
+                let stages = self.record.stages.clone();
                 *state = PodState { pod, shim: shim.clone(), runs, is_known: true, is_stopped, images, stages };
             }
             !same

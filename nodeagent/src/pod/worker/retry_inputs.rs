@@ -183,7 +183,8 @@ mod tests {
         let value_from = Some(EnvVarSource { secret_key_ref: Some(source), ..EnvVarSource::default() });
         let env = vec![EnvVar { name: "K".into(), value_from, ..EnvVar::default() }];
         let mut fixture = Fixture::new(|pod| pod.spec_mut().containers[0].env = env);
-        let (host, worker) = (&fixture.host, &mut fixture.worker);
+        let host = &fixture.host;
+        let worker = &mut fixture.worker;
         let start = Step::StartContainer { name: "app".into(), attempt: 0 };
         let mut waits = Vec::new();
         for secret_arrives in [false, true] {

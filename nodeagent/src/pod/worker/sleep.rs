@@ -151,7 +151,8 @@ impl Worker {
     /// ready holds the pod only until its release has failed: it has one deadline before the old version ends, and one
     /// after.
     pub(super) fn held_by_helpers_until_ms(&mut self, now_ms: u64) -> Option<u64> {
-        let (state, helpers) = (self.sleep.0.as_mut()?, &self.pod.spec().helpers);
+        let state = self.sleep.0.as_mut()?;
+        let helpers = &self.pod.spec().helpers;
         let versions: Vec<_> = helpers.iter().map(|it| (it.run_name.clone(), it.role())).collect();
         if state.versions != versions {
             (state.versions, state.changed_ms) = (versions, now_ms);

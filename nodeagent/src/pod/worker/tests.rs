@@ -29,7 +29,8 @@ impl Fixture {
         let host = host_in(dir.path());
         let uid = Uid("u".to_owned());
         std::fs::create_dir_all(host.paths.pod(&uid).run).expect("the pod's directory");
-        let (name, namespace) = ("p".to_owned(), NAMESPACE.to_owned());
+        let name = "p".to_owned();
+        let namespace = NAMESPACE.to_owned();
         let metadata = ObjectMeta { name, namespace, uid: uid.0.clone(), ..ObjectMeta::default() };
         let containers = vec![Container { name: "app".to_owned(), ..Container::default() }];
         let spec = PodSpec { containers, ..PodSpec::default() };
@@ -249,7 +250,9 @@ async fn what_probes_say_again_and_again_is_told_ever_less_often() {
     fixture.worker.probes.containers.insert("app".to_owned(), probes);
     for outcome in [Outcome::Success("it redirects".to_owned()), Outcome::Failure(String::new())] {
         for _ in 0..8 {
-            let (name, kind, outcome) = ("app".to_owned(), Kind::Readiness, outcome.clone());
+            let name = "app".to_owned();
+            let kind = Kind::Readiness;
+            let outcome = outcome.clone();
             fixture.worker.handle_probe_result(&ProbeResult {
                 name,
                 attempt: 0,
@@ -419,7 +422,8 @@ async fn what_a_pod_ran_from_is_in_use_until_only_its_logs_are_left() {
 async fn what_the_api_server_knows_of_runs_is_written_down_with_the_first_step() {
     let mut fixture = Fixture::new(|pod| {
         let state = ContainerState { terminated: Some(ContainerStateTerminated::default()), ..Default::default() };
-        let (name, state) = ("app".to_owned(), Some(state));
+        let name = "app".to_owned();
+        let state = Some(state);
         let status = ContainerStatus { name, restart_count: 4, state, ..ContainerStatus::default() };
         pod.status_mut().container_statuses.push(status);
     });

@@ -18,7 +18,8 @@ use crate::pod::stages::{Progress, Stage, system_time};
 impl Worker {
     /// Adds the outcome of a step to the step's stage.
     pub(super) fn note_outcome_in_stage(&mut self, step: &Step, outcome: &Result<StepOutput, StepError>) {
-        let (stages, spec) = (&mut self.record.stages, &self.spec);
+        let stages = &mut self.record.stages;
+        let spec = &self.spec;
         match outcome {
             Ok(StepOutput::Sandbox { timing: Some(timing), .. } | StepOutput::Started { timing: Some(timing), .. }) => {
                 stages.supervisor_worked(step, spec, *timing);
@@ -101,7 +102,9 @@ impl Worker {
         };
         let parent = span.send(traceparent);
         if let Some((began_us, ended_us)) = stage.supervisor_us {
-            let (began, ended, attributes) = (system_time(began_us), system_time(ended_us), &attributes[..common]);
+            let began = system_time(began_us);
+            let ended = system_time(ended_us);
+            let attributes = &attributes[..common];
             PastSpan { service: Service::Supervisor, name: of_supervisor, began, ended, attributes, error: "" }
                 .send(&parent);
         }

@@ -84,7 +84,8 @@ fn a_pod_has_run_if_its_status_shows_any_run() {
 
 #[test]
 fn an_interrupted_attempt_is_finished_or_discarded() {
-    let (new, whole) = (format!("{WORK}/{NEW}/a"), format!("{WORK}/{WHOLE}/a"));
+    let new = format!("{WORK}/{NEW}/a");
+    let whole = format!("{WORK}/{WHOLE}/a");
     for (files, is_empty, left) in [
         (vec![], true, ""),
         (vec!["lost+found/x"], true, "lost+found"),
@@ -156,7 +157,8 @@ fn an_image_gives_content_owner_and_mode() {
     symlink("/../data", at("upper/link")).expect("linked");
     symlink(at("outside"), at("upper/out")).expect("linked");
     symlink(at("outside"), at("upper/data/out")).expect("linked");
-    let (kind, null) = (rustix::fs::FileType::CharacterDevice, rustix::fs::makedev(1, 3));
+    let kind = rustix::fs::FileType::CharacterDevice;
+    let null = rustix::fs::makedev(1, 3);
     rustix::fs::mknodat(rustix::fs::CWD, at("upper/data/null"), kind, rustix::fs::Mode::RUSR, null).expect("made");
     let find = |path| open_directory(&[at("upper"), at("lower")], &at("pod/image"), path).expect("mounted");
     assert!(["/missing", "/data/top", "/out"].into_iter().all(|path| find(path).is_none()));
@@ -173,7 +175,8 @@ fn an_image_gives_content_owner_and_mode() {
     .into_iter()
     .enumerate()
     {
-        let (dir, stop) = (at(&index.to_string()), AtomicBool::new(false));
+        let dir = at(&index.to_string());
+        let stop = AtomicBool::new(false);
         fs::create_dir(&dir).expect("made");
         for path in paths {
             let volume = EmptyVolume::open(&dir, group, &stop).expect("opened").expect("empty");

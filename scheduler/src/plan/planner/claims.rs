@@ -81,7 +81,8 @@ impl Planner {
             }
             let Some(info) = self.core.pod(other) else { continue };
             // A pod of another scheduler has no claim here. Its scheduler will see the binding and decide again.
-            let (uid, position) = (Arc::clone(&info.uid), queue_position(info));
+            let uid = Arc::clone(&info.uid);
+            let position = queue_position(info);
             if self.claims.remove(&uid).is_some() {
                 self.stale_nominations.insert(uid, None);
                 self.ready.insert(position);

@@ -161,7 +161,8 @@ impl Planner {
         for position in &gang.pending {
             self.ready.remove(position);
         }
-        let (missing, complete) = (gang.missing(), gang.is_complete());
+        let missing = gang.missing();
+        let complete = gang.is_complete();
         let confirmed = gang.placed.iter().filter(|uid| !self.in_flight.contains_key(*uid)).count();
         // The bindings of the minimum count are proposed, but the API server may still refuse them. So additional
         // members wait for the confirmation.
@@ -170,7 +171,8 @@ impl Planner {
             return None;
         }
         // An explanation checks all nodes, so the planner computes one only when it is time for a report.
-        let (is_report_due, binds_minimum_only) = (gang.is_report_due(now_ms), gang.binds_minimum_only);
+        let is_report_due = gang.is_report_due(now_ms);
+        let binds_minimum_only = gang.binds_minimum_only;
         let mut pending: Vec<QueuePosition> = gang.pending.iter().cloned().collect();
         // A gang waits until all its victims have ended. Members beyond the minimum wait only for their own victims.
         let waits = |uid: &str| self.claims.get(uid).is_some_and(|claim| !claim.victims.is_empty());
@@ -382,9 +384,12 @@ impl Planner {
         members: &[PodId],
         min_placed: usize,
     ) -> (Vec<(PodId, NodeId)>, Option<PodId>) {
-        let (mut placed, mut left, mut unplaceable) = (Vec::new(), pods.to_vec(), 0);
+        let mut placed = Vec::new();
+        let mut left = pods.to_vec();
+        let mut unplaceable = 0;
         loop {
-            let (before, mut second_pass) = (placed.len(), Vec::new());
+            let before = placed.len();
+            let mut second_pass = Vec::new();
             for pod in left {
                 match self.place_member(pod, members) {
                     Some(node) => {

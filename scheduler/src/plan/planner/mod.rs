@@ -370,7 +370,8 @@ impl Planner {
         self.search_other_nodes(now_ms);
         self.manage_hold(now_ms);
         self.wake(now_ms);
-        let (mut bindings, mut steps) = (Vec::new(), Vec::new());
+        let mut bindings = Vec::new();
+        let mut steps = Vec::new();
         // Pods that fit nowhere count too, because each decision takes time, and the caller must read new events in
         // between.
         for _ in 0..max_decisions {
@@ -651,7 +652,8 @@ impl Planner {
         for uid in unsent {
             messages.extend(self.unsent_messages.remove_entry(&uid));
         }
-        let (explained, explain_at_ms) = (self.to_explain(now_ms), now_ms + self.explain_pause_ms());
+        let explained = self.to_explain(now_ms);
+        let explain_at_ms = now_ms + self.explain_pause_ms();
         for (class, waiting) in &mut self.waiting {
             let due = explained.contains(class);
             if messages.len() >= MAX_REPORTS || !(due || (waiting.has_unreported_pods && !waiting.message.is_empty())) {

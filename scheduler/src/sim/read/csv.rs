@@ -26,7 +26,8 @@ impl<'a> Table<'a> {
         let mut lines =
             text.lines().enumerate().map(|(at, line)| (at + 1, line)).filter(|(_, line)| !line.trim().is_empty());
         let columns: Vec<&str> = lines.next().map(|(_, line)| cells(line)).unwrap_or_default();
-        let (mut rows, mut problems) = (Vec::new(), Vec::new());
+        let mut rows = Vec::new();
+        let mut problems = Vec::new();
         for (line, text) in lines {
             let row = cells(text);
             if row.len() == columns.len() {

@@ -37,7 +37,8 @@ impl Record {
     fn job(&self) -> Option<Job> {
         let [_, submit_s, _, run_s, allocated_processors, _, _, requested_processors, ..] = self.0;
         let processors = allocated_processors.or(requested_processors).filter(|count| *count >= 1.0)?;
-        let (submit_s, run_s) = (submit_s?, run_s.filter(|run| *run > 0.0)?);
+        let submit_s = submit_s?;
+        let run_s = run_s.filter(|run| *run > 0.0)?;
         let count = processors as u32;
         Some(Job {
             service: false,
@@ -67,10 +68,13 @@ pub struct Swf {
 /// # Errors
 /// When a line does not have 18 fields, or a field is not a number. The error has all problems.
 pub fn swf(text: &str) -> Result<Swf, ReadError> {
-    let (mut records, mut problems) = (Vec::new(), Vec::new());
-    let (mut nodes, mut processors) = (None, None);
+    let mut records = Vec::new();
+    let mut problems = Vec::new();
+    let mut nodes = None;
+    let mut processors = None;
     for (at, line) in text.lines().enumerate() {
-        let (at, line) = (at + 1, line.trim());
+        let at = at + 1;
+        let line = line.trim();
         if let Some(comment) = line.strip_prefix(';') {
             let Some((key, value)) = comment.split_once(':') else { continue };
             let number = value.split_whitespace().next().and_then(|number| number.parse().ok());

@@ -73,7 +73,9 @@ pub struct Hoarding {
 impl Hoarding {
     /// Makes the strategy. `time` is how long a job takes to decide on an offer.
     pub fn new(patience: Patience, time: DecisionTime) -> Hoarding {
-        let (waiting, offered, alarms) = (BTreeMap::new(), BTreeSet::new(), Vec::new());
+        let waiting = BTreeMap::new();
+        let offered = BTreeSet::new();
+        let alarms = Vec::new();
         Hoarding { patience, time, waiting, offered, alarms, offer_is_due: false }
     }
 

@@ -70,7 +70,8 @@ impl Minipod {
             for (node, amounts) in workload.nodes.iter().enumerate() {
                 planner.observe(Event::Node(node_info(node as u32, *amounts)));
             }
-            let (inbox, proposals) = (Vec::new(), Vec::new());
+            let inbox = Vec::new();
+            let proposals = Vec::new();
             Scheduler { planner, inbox, proposals, due_us: None, waiting: 0, last_job: None, is_turn_scheduled: false }
         });
         Minipod { schedulers: schedulers.collect(), time: options.time }
@@ -85,7 +86,8 @@ impl Minipod {
 
     /// Creates the pods of a job. Jobs are assigned to the schedulers round-robin.
     fn submit(&mut self, job: JobId, world: &World) {
-        let (index, spec) = (job as usize % self.schedulers.len(), world.job(job));
+        let index = job as usize % self.schedulers.len();
+        let spec = world.job(job);
         let mut template: Option<PodInfo> = None;
         for unit in 0..spec.count {
             let info = pod_info(job, spec, unit, &scheduler_name(index), template.as_ref());

@@ -73,7 +73,8 @@ mod tests {
         // units.
         let mut counts: Vec<u32> = workload.jobs.iter().filter(|job| !job.service).map(|job| job.count).collect();
         counts.sort_unstable();
-        let (all, top) = (counts.iter().sum::<u32>(), counts[counts.len() * 99 / 100..].iter().sum::<u32>());
+        let all = counts.iter().sum::<u32>();
+        let top = counts[counts.len() * 99 / 100..].iter().sum::<u32>();
         assert!(top * 10 > all, "{top} of {all}");
     }
 }

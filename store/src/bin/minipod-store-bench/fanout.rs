@@ -70,8 +70,8 @@ impl Fanout {
         let mut writers = Vec::new();
         for number in 0..WRITERS {
             let mut put = Connection::open(self.address).await?.method("/etcdserverpb.KV/Put")?;
-            let (sent, message) =
-                (Rc::clone(&sent), put_message(&format!("fan/{number}"), &vec![b'v'; args.value_bytes.min(64)]));
+            let sent = Rc::clone(&sent);
+            let message = put_message(&format!("fan/{number}"), &vec![b'v'; args.value_bytes.min(64)]);
             writers.push(tokio::task::spawn_local(async move {
                 while Instant::now() < deadline && sent.get() < max_puts {
                     sent.set(sent.get() + 1);

@@ -115,7 +115,8 @@ impl Load {
 
     /// Runs the workload for `duration`.
     pub async fn slice(&self, cluster: &Cluster, duration: Duration) -> Result<Measured, Error> {
-        let (server_before, client_before) = (cluster.cpu()?, cpu_of("self")?);
+        let server_before = cluster.cpu()?;
+        let client_before = cpu_of("self")?;
         let begun = Instant::now();
         let deadline = begun + duration;
         let mut tasks = Vec::new();
@@ -252,7 +253,8 @@ pub async fn fill(address: SocketAddr, count: u64, value_bytes: usize) -> Result
     for _ in 0..4 {
         let put = Connection::open(address).await?.method(Workload::Put.path())?;
         for _ in 0..CLIENTS_PER_CONNECTION {
-            let (mut put, next) = (put.clone(), Rc::clone(&next));
+            let mut put = put.clone();
+            let next = Rc::clone(&next);
             tasks.push(tokio::task::spawn_local(async move {
                 let value = vec![b'v'; value_bytes];
                 while next.get() < count {

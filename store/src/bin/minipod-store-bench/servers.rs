@@ -154,7 +154,8 @@ impl Cluster {
 fn start(args: &Args, kind: Kind, index: usize, peer: SocketAddr, members: &str) -> Result<ServerProcess, Error> {
     let dir = args.dir.join(format!("bench-{}{}-{index}", kind.prefix(), peer.port()));
     std::fs::create_dir_all(&dir)?;
-    let (client, name) = (free_address()?, format!("m{index}"));
+    let client = free_address()?;
+    let name = format!("m{index}");
     let mut command = match kind {
         Kind::Store => {
             let default_program = match std::env::var_os("MINIPOD_BIN_DIR") {
@@ -167,7 +168,8 @@ fn start(args: &Args, kind: Kind, index: usize, peer: SocketAddr, members: &str)
             command
         }
         Kind::Etcd => {
-            let (client, peer) = (format!("http://{client}"), format!("http://{peer}"));
+            let client = format!("http://{client}");
+            let peer = format!("http://{peer}");
             let mut command = Command::new(&args.etcd);
             command.args(["--listen-client-urls", &client, "--advertise-client-urls", &client]);
             command.args(["--listen-peer-urls", &peer, "--initial-advertise-peer-urls", &peer]);

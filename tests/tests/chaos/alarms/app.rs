@@ -23,7 +23,9 @@ pub struct App<'a> {
 impl App<'_> {
     /// A healthy Deployment with one pod.
     pub const fn new(name: &str) -> App<'_> {
-        let (kind, image, script) = ("Deployment", "minipod.local/busybox", SERVES);
+        let kind = "Deployment";
+        let image = "minipod.local/busybox";
+        let script = SERVES;
         App { kind, name, annotations: "", of_spec: "", of_pod: "", of_container: "", image, script }
     }
 

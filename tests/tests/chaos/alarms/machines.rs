@@ -24,7 +24,8 @@ fn shift_clock(file: &Path, seconds: i64) {
 /// their own.
 pub async fn break_each_node(run: &mut Run) {
     let [killed, stopped, cut, deaf, expired, full, early] = <[String; 7]>::try_from(run.nodes.clone()).expect("nodes");
-    let (disk, shifts) = (disks::give_small_disk(run, &full), run.slot().data().join("shifts"));
+    let disk = disks::give_small_disk(run, &full);
+    let shifts = run.slot().data().join("shifts");
     run.daemon(&early).launch().environment.push((SHIFTS_VARIABLE.to_owned(), shifts.display().to_string()));
     run.restart(&early);
     run.heal();

@@ -38,7 +38,8 @@ const STANDBY_CLAIM: &str = "{apiVersion: storage.k8s.io/v1, kind: StorageClass,
 
 /// All faults of apps at once. Their owner mends each in the usual way.
 pub async fn break_apps(run: &mut Run) {
-    let (registry, driver) = (BadRegistry::start(run, &[LIES]).await, TestDriver::install(&run.cluster).await);
+    let registry = BadRegistry::start(run, &[LIES]).await;
+    let driver = TestDriver::install(&run.cluster).await;
     driver.start_on(&run.cluster, "node-a").await;
     driver.create_volume(&run.cluster, "disk", "", "").await;
     run.apply(&[SETTINGS.to_owned(), STOPPING.service(), STOPPING.manifest()]).await;
@@ -89,7 +90,8 @@ async fn protect_data(run: &Run) -> PersistentVolumeClaim {
 pub async fn break_protection(run: &mut Run) {
     let claim = protect_data(run).await;
     let round = Round::begin(run, "data").await;
-    let (backups, unmounted) = (run.slot().data().join("backups"), run.slot().data().join("unmounted"));
+    let backups = run.slot().data().join("backups");
+    let unmounted = run.slot().data().join("unmounted");
     std::fs::rename(&backups, &unmounted).expect("renamed");
     let standby = run.machine(&claim.data().standby.expect("a copy").node);
     let stalled = StalledDisk::at(run.slot().node_data_dir(standby).join("claims/.disks").join(claim.uid()));

@@ -77,7 +77,9 @@ impl Claim {
     }
 
     fn manifest(&self, node: &str, dir: &Path, is_bare: bool) -> String {
-        let (name, class, dir) = (&self.name, self.class.name(), dir.display());
+        let name = &self.name;
+        let class = self.class.name();
+        let dir = dir.display();
         let on_node = format!("{{key: kubernetes.io/hostname, operator: In, values: [{node}]}}");
         let spec = format!(
             "{{terminationGracePeriodSeconds: 10, \

@@ -22,7 +22,8 @@ fn move_clock(run: &Run, seconds: i64) {
 /// Heartbeats and leases do not use the wall clock, and certificates allow for an hour. With a clock that is wrong by
 /// years, the error names the clock.
 pub async fn jumps(run: &mut Run) {
-    let (node, hour_s) = (run.any_node(), if run.rng.bool() { HOUR_S } else { -HOUR_S });
+    let node = run.any_node();
+    let hour_s = if run.rng.bool() { HOUR_S } else { -HOUR_S };
     move_clock(run, hour_s);
     run.until_served(&node).await;
     move_clock(run, -2 * hour_s);

@@ -83,7 +83,8 @@ pub async fn kill_agent_between_steps(run: &mut Run) {
     ];
     run.rng.shuffle(&mut steps);
     for step in steps {
-        let (node, side) = (run.any_node(), if run.rng.bool() { "before" } else { "after" });
+        let node = run.any_node();
+        let side = if run.rng.bool() { "before" } else { "after" };
         let failpoint = format!("{side}:{step}=return");
         run.journal.note(format_args!("STRIKE the failpoint {failpoint} on {node}"));
         run.daemon(&node).launch().environment = vec![("FAILPOINTS".to_owned(), failpoint)];
@@ -107,7 +108,8 @@ pub async fn stop_agent(run: &mut Run) {
 
 /// A scheduler wakes up with an old view of the cluster. The API server refuses bindings that were made from that view.
 pub async fn stop_scheduler(run: &mut Run) {
-    let (stopped, other) = (run.schedulers[0].clone(), run.schedulers[1].clone());
+    let stopped = run.schedulers[0].clone();
+    let other = run.schedulers[1].clone();
     run.strike(&Strike::Stop(stopped));
     let large = |name: &str| Template { resources: "requests: {cpu: 2500m}".to_owned(), ..Template::new(name) };
     let seen = run.create(&large("large")).await;

@@ -14,7 +14,8 @@ async fn assert_no_image(run: &Run, repository: &str) {
 
 /// A user deletes pods during a pull, during an init container, and a second time during a preStop hook.
 pub async fn delete_in_the_middle(run: &mut Run) {
-    let (registry, node) = (BadRegistry::start(run, &[HANGS]).await, run.any_node());
+    let registry = BadRegistry::start(run, &[HANGS]).await;
+    let node = run.any_node();
     let grace_seconds = run.rng.bool().then_some(0);
 
     run.create(&Template { image: registry.image(HANGS), ..Template::new("pulling") }.on(&node)).await;

@@ -41,7 +41,8 @@ pub async fn bad_manifests(run: &mut Run) {
     assert!(matches!(refused, Err(ClientError::TooLarge { .. } | ClientError::Invalid { .. })), "{refused:?}");
     let target = Target::read(&run.cluster.local.admin_kubeconfig()).expect("a login");
     // In protobuf, each byte 0x7b opens a group within the one before.
-    let (noise, nested) = (std::iter::repeat_with(|| run.rng.u8(..)).take(100_000).collect(), vec![0x7b; 1 << 20]);
+    let noise = std::iter::repeat_with(|| run.rng.u8(..)).take(100_000).collect();
+    let nested = vec![0x7b; 1 << 20];
     for request in [noise, nested] {
         let channel = target.channel(|endpoint| endpoint).expect("a channel");
         let answer = wire::unary::<wire::Unread>(channel, "/minipod.v1.Objects/Create", request.into()).await;

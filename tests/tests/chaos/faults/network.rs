@@ -43,7 +43,8 @@ pub async fn cut_node(run: &mut Run) {
 }
 
 pub async fn cut_one_way(run: &mut Run) {
-    let (node, way) = (run.any_node(), any_way(run));
+    let node = run.any_node();
+    let way = any_way(run);
     lose_node(run, &node, &Strike::CutOneWay(node.clone(), way)).await;
 }
 
@@ -56,13 +57,15 @@ pub async fn endure(run: &mut Run, node: &str) {
 }
 
 pub async fn lose_packets(run: &mut Run) {
-    let (node, way) = (run.any_node(), any_way(run));
+    let node = run.any_node();
+    let way = any_way(run);
     run.strike(&Strike::Lose(node.clone(), way));
     endure(run, &node).await;
 }
 
 pub async fn delay_packets(run: &mut Run) {
-    let (node, server) = (run.any_node(), run.any_server());
+    let node = run.any_node();
+    let server = run.any_server();
     run.strike(&Strike::Delay(node.clone()));
     // A node reaches a slow server only with both delays, and may use it all the same.
     run.strike(&Strike::Delay(server));

@@ -120,7 +120,8 @@ pub async fn out_of_memory(run: &mut Run) {
 /// A pod runs under the supervisor of version 0.1.0. A new agent takes it over, and can restart its containers and end
 /// it.
 pub async fn old_supervisor(run: &mut Run) {
-    let (node, program) = (run.any_node(), programs::first_supervisor());
+    let node = run.any_node();
+    let program = programs::first_supervisor();
     run.daemon(&node).launch().set_flag("podshim", program.to_str());
     run.restart(&node);
     let pod = run.launch(&Template { has_sidecar: true, ..Template::new("old") }.on(&node)).await;

@@ -83,7 +83,8 @@ pub async fn compaction(run: &mut Run) {
     let old = lock(&load.counter).acknowledged;
     run.until_writes().await;
     for server in run.servers.clone() {
-        let (client, deadline) = (run.client_of(&server), tokio::time::Instant::now() + wait::PATIENCE);
+        let client = run.client_of(&server);
+        let deadline = tokio::time::Instant::now() + wait::PATIENCE;
         loop {
             tokio::time::sleep(Duration::from_secs(2)).await;
             run.restart(&server);

@@ -33,7 +33,9 @@ impl App {
     }
 
     pub fn manifest(&self) -> String {
-        let (mut claims, mut volumes, mut mounts) = (String::new(), String::new(), String::new());
+        let mut claims = String::new();
+        let mut volumes = String::new();
+        let mut mounts = String::new();
         for &claim in self.claims {
             let class = if claim == STANDBY_CLAIM { "standby" } else { "local-path" };
             claims += &format!(

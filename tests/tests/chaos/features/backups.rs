@@ -16,7 +16,8 @@ use crate::run::Run;
 const DESTINATION: &str = "nas";
 
 pub async fn add_destination(run: &mut Run, user: &User) {
-    let (node, dir) = (run.any_node(), run.slot().data().join("backups"));
+    let node = run.any_node();
+    let dir = run.slot().data().join("backups");
     std::fs::create_dir(&dir).expect("created");
     user.run(&format!("backup destination {DESTINATION} --directory={node}:{}", dir.display())).await;
     run.journal.note(format_args!("backups go to {node}"));
@@ -43,7 +44,8 @@ impl Plan {
     /// Returns the complete backups of this round, the newest first. A plan may give up during a fault, but then the
     /// next one must succeed.
     pub async fn finish(self, run: &Run, user: &User) -> Vec<BackupSummary> {
-        let (mut end, again) = (self.remove(run, user).await, format!("{}-again", self.name));
+        let mut end = self.remove(run, user).await;
+        let again = format!("{}-again", self.name);
         if end.phase == Phase::Failed {
             end = Plan::begin(run, user, again.clone()).await.remove(run, user).await;
         }

@@ -51,7 +51,8 @@ impl Chore {
         let Chore { line, drained, attempt } = self;
         // A drain also succeeds if it leaves claims for which no node fits.
         let judge = async |outcome: Result<String, String>| {
-            let (said, query) = (outcome?, Query::namespace(NAMESPACE));
+            let said = outcome?;
+            let query = Query::namespace(NAMESPACE);
             let claims = wait::until("the claims", || run.client().list::<PersistentVolumeClaim>(&query)).await.items;
             let left = claims.iter().find(|claim| drained.is_some() && claim.node() == drained.as_deref());
             left.map_or(Ok(()), |claim| Err(format!("minictl {line} has left the claim {}: {said}", claim.name())))

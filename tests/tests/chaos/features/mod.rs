@@ -54,7 +54,8 @@ async fn all_rounds(run: &mut Run) {
     shop.until_served(run, &version).await;
     releases::end(run).await;
     shop::until_asleep(run).await;
-    let (mut rounds, mut seeds) = (Rounds::of(run), run.rng.fork());
+    let mut rounds = Rounds::of(run);
+    let mut seeds = run.rng.fork();
     while let Some(number) = rounds.next(run) {
         // The number of choices in a round depends on its course, which must not change the next round.
         run.rng = seeds.fork();

@@ -36,7 +36,8 @@ impl Release {
 
     /// Returns the version that all pods must have now. `stable` is the one from before the release.
     pub async fn finish(self, run: &Run, user: &User, stable: String) -> String {
-        let (is_good, mut status) = (self.version.starts_with(GOOD), end(run).await);
+        let is_good = self.version.starts_with(GOOD);
+        let mut status = end(run).await;
         if is_good && status.phase == Phase::RolledBack {
             // A fault can look like harm. Without faults the same version must pass.
             user.run("rollout restart sidecar/proxy").await;

@@ -25,7 +25,8 @@ pub struct Shop {
 
 impl Shop {
     pub async fn open(run: &mut Run) -> Shop {
-        let (user, address) = (User::of(run), web::free_address(&run.cluster, 201));
+        let user = User::of(run);
+        let address = web::free_address(&run.cluster, 201);
         let failover = if run.rng.bool() { "Automatic" } else { "Manual" };
         run.reserved_kb = STANDBY_FILES_KB;
         user.run(&format!("image load {}", cluster::image("nginx").display())).await;
@@ -75,7 +76,8 @@ impl Shop {
             let before = asleep(run).await?;
             assert_eq!(fetch(WITH_DATA.map(call).concat()).await?, "", "G: {keeper} has passed the policy");
             for app in APPS {
-                let (argument, ready) = (app.argument(), format!("{0}/{0}", app.replicas));
+                let argument = app.argument();
+                let ready = format!("{0}/{0}", app.replicas);
                 self.user.reads(&format!("get {argument}"), &[&ready, "sleeping since"]).await?;
                 self.user.reads(&format!("why {argument}"), &["sleeping since", "wakes it"]).await?;
                 self.user.reads(&format!("why ingress/{}", app.name), &["No step is wrong"]).await?;

@@ -65,7 +65,8 @@ impl Visitors {
     pub fn stroll(self: &Arc<Self>, rng: &mut Rng) -> JoinSet<()> {
         let mut tasks = JoinSet::new();
         for app in APPS {
-            let (visitors, mut rng) = (Arc::clone(self), rng.fork());
+            let visitors = Arc::clone(self);
+            let mut rng = rng.fork();
             tasks.spawn(async move {
                 loop {
                     tokio::time::sleep(Duration::from_millis(rng.u64(0..MAX_PAUSE_MS))).await;
@@ -83,11 +84,14 @@ impl Visitors {
 
     /// Sends one request.
     pub async fn visit(&self, app: App, door: Ipv4Addr, patience: Duration) -> Result<Answer, String> {
-        let (name, text, sent_ms) = (app.name, self.requests.fetch_add(1, Ordering::Relaxed).to_string(), now_ms());
+        let name = app.name;
+        let text = self.requests.fetch_add(1, Ordering::Relaxed).to_string();
+        let sent_ms = now_ms();
         let request =
             format!("GET /cgi-bin/notes?{text} HTTP/1.1\r\nHost: {name}.localhost\r\nConnection: close\r\n\r\n");
         let exchange = async {
-            let (mut stream, mut response) = (TcpStream::connect((door, 80)).await?, String::new());
+            let mut stream = TcpStream::connect((door, 80)).await?;
+            let mut response = String::new();
             stream.write_all(request.as_bytes()).await?;
             stream.read_to_string(&mut response).await.map(|_| response)
         };

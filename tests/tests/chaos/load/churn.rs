@@ -48,7 +48,8 @@ pub(super) async fn run(load: Arc<Load>, mut rng: Rng) {
     for number in 1.. {
         load.pause(1_300, &mut rng).await;
         let _working = load.writers.read().await;
-        let (action, chosen) = (rng.u32(0..10), rng.usize(0..MAX_GROUPS));
+        let action = rng.u32(0..10);
+        let chosen = rng.usize(0..MAX_GROUPS);
         match groups.get(chosen) {
             None => groups.push(create(&load, templates(action, number)).await),
             Some(group) if action < 4 => resize(&load, &group[0], rng.u32(17..64)).await,

@@ -36,7 +36,9 @@ impl PodHistory {
     }
 
     fn written(&mut self, pod: &Pod) -> Result<(), String> {
-        let (name, uid, revision) = (pod.name(), pod.uid(), pod.revision());
+        let name = pod.name();
+        let uid = pod.uid();
+        let revision = pod.revision();
         let before = self.nodes.get(uid).cloned();
         if let Some(before) = before.as_ref().filter(|before| pod.node_name() != Some(before)) {
             return Err(format!("R: the pod {name} was bound to {before}, and to {:?} at {revision}", pod.node_name()));
@@ -85,7 +87,8 @@ pub(super) async fn watch_pods(load: Arc<Load>, rng: Rng) {
                     history.millicores.remove(&old);
                     load.journal.note(format_args!("the pod {} is replaced", pod.name()));
                     if let Some(process) = kernel::processes_in_cgroup(&old).first() {
-                        let (name, command) = (pod.name(), &process.command);
+                        let name = pod.name();
+                        let command = &process.command;
                         load.journal.violated(format!("S: the pod {name} is replaced while it runs {command:?}"));
                     }
                 }

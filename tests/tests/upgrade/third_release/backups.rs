@@ -115,7 +115,8 @@ impl Backups<'_> {
         for Saved { name, contents } in &self.saved {
             for (claim, content) in CLAIMS.iter().zip(contents) {
                 let target = temporary();
-                let (tag, path) = (format!("--tag=backup={name}"), format!("--path=/claims/{claim}"));
+                let tag = format!("--tag=backup={name}");
+                let path = format!("--path=/claims/{claim}");
                 let restore = ["restore", "latest", &tag, &path, "--target", &target.path().to_string_lossy()];
                 self.restic("namespaces/data", &password, &restore);
                 let files = target.path().join("claims").join(claim);
@@ -126,8 +127,9 @@ impl Backups<'_> {
 
         let [password_file, store] = ["password", "store.db"].map(|name| user.home.path().join(name));
         std::fs::write(&password_file, cluster_password).expect("written");
-        let (store, directory, password_file) =
-            (store.display(), self.directory.path().display(), password_file.display());
+        let store = store.display();
+        let directory = self.directory.path().display();
+        let password_file = password_file.display();
         let fetched =
             user.old(&format!("backup fetch {store} --directory {directory} --password-file {password_file}"));
         assert!(fetched.contains(&self.saved.last().expect("a backup").name), "{fetched}");

@@ -105,7 +105,8 @@ pub fn change_to_standby(user: &OldUser) {
 /// Moves a claim, compares its files, and returns its new node.
 fn move_away(user: &OldUser, namespace: &str, claim: &str) -> String {
     let node = || user.old(&format!("-n {namespace} get pod {claim}-0 -o jsonpath={{.spec.nodeName}}"));
-    let (files, from) = (shell(user, namespace, claim, DESCRIBE), node());
+    let files = shell(user, namespace, claim, DESCRIBE);
+    let from = node();
     user.old(&format!("-n {namespace} volume move {claim}"));
     assert_eq!(shell(user, namespace, claim, DESCRIBE), files);
     let to = node();

@@ -14,7 +14,8 @@ const LASTING: [&str; 5] = ["/metadata/uid", "/metadata/generation", "/spec", "/
 
 #[test]
 fn the_store_of_an_old_backup_shows_the_same_objects() {
-    let (root, data) = (temporary(), Path::new(env!("CARGO_MANIFEST_DIR")).join("testdata/0.1.2"));
+    let root = temporary();
+    let data = Path::new(env!("CARGO_MANIFEST_DIR")).join("testdata/0.1.2");
     run(Command::new("tar").arg("xzf").arg(data.join("backups.tar.gz")).current_dir(&root)).expect("unpacked");
     let mut server = Server::new(&root, "store");
     let [file, directory, password, store] =

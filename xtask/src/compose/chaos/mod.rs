@@ -127,7 +127,9 @@ fn under_load(cluster: &Cluster, options: &Options) -> Result<(), String> {
         let again = format!("cargo xtask compose chaos --minutes {minutes} --seed {seed}");
         format!("seed {seed} failed\n{}\n{problem}\nthe same faults again: {again}", lock(&shared.timeline).join("\n"))
     })?;
-    let (kept, deleted, unanswered) = (count(Promise::Exists), count(Promise::Deleted), count(Promise::Nothing));
+    let kept = count(Promise::Exists);
+    let deleted = count(Promise::Deleted);
+    let unanswered = count(Promise::Nothing);
     println!(
         "seed {seed}: {rounds} rounds, no violation; objects: {kept} kept, {deleted} deleted, {unanswered} without an answer"
     );
@@ -142,7 +144,8 @@ fn rounds(cluster: &Cluster, shared: &Shared, options: &Options) -> Result<usize
     })?;
     let containers = run::output(cluster.compose().args(["ps", "--quiet"]))?;
     settle(cluster, shared)?;
-    let (end, mut count) = (Instant::now() + Duration::from_secs(options.minutes * 60), 0);
+    let end = Instant::now() + Duration::from_secs(options.minutes * 60);
+    let mut count = 0;
     for fault in plan::faults(options.seed).take_while(|_| Instant::now() < end) {
         count += 1;
         let before = processes::apps();
@@ -189,10 +192,11 @@ fn settle(cluster: &Cluster, shared: &Shared) -> Result<(), String> {
     // A lost write is final, so it ends the wait at once.
     let lost = wait("the cluster to converge", || {
         let nodes = cluster.minictl(&["get", "nodes"])?;
-        let (listed, apps) = (load::list(cluster)?, processes::apps());
+        let listed = load::list(cluster)?;
+        let apps = processes::apps();
         let promises = history::steady(&before, &lock(&shared.promises));
-        let (lost, mut unfinished) =
-            (history::lost_writes(&promises, &listed), history::unfinished(&promises, &listed, &apps));
+        let lost = history::lost_writes(&promises, &listed);
+        let mut unfinished = history::unfinished(&promises, &listed, &apps);
         let unready = nodes.lines().skip(1).filter(|line| line.split_whitespace().nth(1) != Some("Ready"));
         unfinished.extend(unready.map(|line| format!("C: {line}")));
         if unfinished.is_empty() || !lost.is_empty() { Ok(lost) } else { Err(unfinished.join("\n")) }

@@ -168,7 +168,8 @@ impl<'a> ReleaseFacts<'a> {
     /// Returns whether a watch or a deadline runs.
     fn watch(&self, record: &mut ReleaseRecord, plan: &mut ControllerPlan) -> bool {
         let name = record.verdict.set.clone();
-        let (found, needs_proof) = (self.find(&name), record.is_on_trial(&name) && self.replicas() > 0);
+        let found = self.find(&name);
+        let needs_proof = record.is_on_trial(&name) && self.replicas() > 0;
         let mut is_judged = false;
         if needs_proof {
             let after_failure = self.after_failure(record);
@@ -203,7 +204,8 @@ impl<'a> ReleaseFacts<'a> {
 
     /// Waits for the permission to go back, or for the pods to recover.
     fn hold(&self, record: &mut ReleaseRecord, plan: &mut ControllerPlan) {
-        let (name, phase) = (record.verdict.set.clone(), self.after_failure(record));
+        let name = record.verdict.set.clone();
+        let phase = self.after_failure(record);
         if phase != record.verdict.phase {
             return self.enter(phase, record);
         }

@@ -19,8 +19,10 @@ impl GuardedRelease {
 
     /// The verdict in words.
     pub fn message(&self) -> String {
-        let (verdict, progress) = (&self.next.verdict, &self.next.progress);
-        let (set, stable) = (&verdict.set, &verdict.stable);
+        let verdict = &self.next.verdict;
+        let progress = &self.next.progress;
+        let set = &verdict.set;
+        let stable = &verdict.stable;
         let consequence = match verdict.phase {
             ReleasePhase::Watching if set == stable => return format!("the pods return to replica set {set}"),
             ReleasePhase::Watching => return format!("the pods of replica set {set} are watched"),
@@ -42,7 +44,8 @@ impl GuardedRelease {
 
     /// Sets the condition [`CONDITION`], and plans the event for a new phase.
     pub fn report(&self, conditions: &mut Conditions, plan: &mut ControllerPlan) {
-        let (phase, message) = (self.phase(), self.message());
+        let phase = self.phase();
+        let message = self.message();
         let status = match phase {
             ReleasePhase::Watching => "Unknown",
             ReleasePhase::Released => "True",

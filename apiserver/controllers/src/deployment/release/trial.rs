@@ -79,7 +79,8 @@ impl SetTrial<'_> {
 
     /// Judges the pods, and updates the times in `progress`.
     pub fn run(&self, progress: &mut ReleaseProgress, plan: &mut ControllerPlan) -> TrialResult {
-        let (rules, now) = (&self.rules, self.context.now);
+        let rules = &self.rules;
+        let now = self.context.now;
         self.note_changes(progress);
         // A pod without room holds no step, because the end of the step makes room.
         let placed = self.pods.iter().filter(|seen| seen.stage != PodStage::NoRoom);
@@ -125,7 +126,8 @@ impl SetTrial<'_> {
         progress: &ReleaseProgress,
         plan: &mut ControllerPlan,
     ) -> Evidence<'p> {
-        let (context, why) = (self.context, seen.why.clone());
+        let context = self.context;
+        let why = seen.why.clone();
         let since = timer_start(seen.since_ms.max(progress.since_ms), context);
         let mut has_lasted = |seconds: i64| context.has_come(since.plus_seconds(seconds), plan);
         // The first release has no pods to protect, so it does not wait for a readiness probe that has just passed.

@@ -16,7 +16,9 @@ const PASSED_S: i64 = 33;
 
 /// Reports as an agent does. With the label `old-agent` it reports no watch.
 fn slow_report(pod: &mut Pod, now: Time) {
-    let (mut reports, mut is_ready, mut restarts) = (Vec::new(), pod.spec().containers[0].image == "good", false);
+    let mut reports = Vec::new();
+    let mut is_ready = pod.spec().containers[0].image == "good";
+    let mut restarts = false;
     for version in &pod.spec().helpers {
         let current = pod.spec().helper_from(&version.source, Role::Current).expect("a current version");
         let age = now.seconds - current.since.expect("a time").seconds;
@@ -86,7 +88,8 @@ fn no_release_takes_an_app_down() {
             state = state.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1_442_695_040_888_963_407);
             (state >> 33) as usize % sides
         };
-        let (harm, replicas) = (HARMS.get(seed % 4), 1 + roll(9));
+        let harm = HARMS.get(seed % 4);
+        let replicas = 1 + roll(9);
         let mut world = World::with_apps(&[("a", 4), ("b", replicas)]);
         let mut least = replicas - (replicas / 4).max(1);
         if roll(2) == 0 {

@@ -122,7 +122,8 @@ impl World {
         let Sidecar { kind, metadata, spec, status } = &self.sidecar;
         let document = Document::from_json(json!({"kind": kind, "metadata": metadata, "spec": spec, "status": status}));
         let others = [Object::from(document.expect("an object")), self.node.clone().into()];
-        let (others, key) = (others.into_iter().chain(self.others.clone()), format!("n/{}", metadata.name));
+        let others = others.into_iter().chain(self.others.clone());
+        let key = format!("n/{}", metadata.name);
         let entry = |it: Object| ((it.kind_of().expect("a kind"), it.key()), SharedObject::from(it));
         let view = Objects(self.pods.iter().cloned().map(Object::from).chain(others).map(entry).collect());
         let context = PlanContext { view: &view, now: self.now, steady_since_ms: 0, last_refusal: None };

@@ -94,7 +94,8 @@ impl Found<'_> {
     }
 
     fn node(&mut self, name: &str, before: Option<&Node>, after: Option<&Node>) {
-        let (index, view) = (self.index, self.view);
+        let index = self.index;
+        let view = self.view;
         if before.map(is_out_of_service) != after.map(is_out_of_service) {
             let pods = index.keys(StorageQuery::PodsOnNode, name).filter_map(|key| view.get(Kind::Pod, key));
             let attachments = index.keys(StorageQuery::AttachmentsOnNode, name);

@@ -9,7 +9,8 @@ const DISKS_OF_NODE: usize = 5;
 fn cluster_with(count: usize) -> Cluster {
     let mut cluster = Cluster::default();
     for number in 0..count {
-        let (name, node) = (format!("disk-{number}"), format!("node-{}", number / DISKS_OF_NODE));
+        let name = format!("disk-{number}");
+        let node = format!("node-{}", number / DISKS_OF_NODE);
         cluster.add_node(&node);
         cluster.add_disk(&name, &name);
         cluster.add_user(&name, &name, &node);

@@ -143,7 +143,9 @@ fn a_claim_that_its_schedule_does_not_save_is_named() {
 #[test]
 fn a_full_claim_or_disk_is_one_problem() {
     let full = |name: &str, claim: &str, below_percent: i32, age_s: i64| {
-        let (claim, path, since) = (claim.to_owned(), "/data".to_owned(), Some(ago(age_s)));
+        let claim = claim.to_owned();
+        let path = "/data".to_owned();
+        let since = Some(ago(age_s));
         let file_systems = vec![FullFileSystem { claim, path, below_percent, since, lacks_inodes: false }];
         node(name, NodeWarnings { file_systems, ..NodeWarnings::default() })
     };

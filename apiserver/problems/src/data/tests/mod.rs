@@ -68,7 +68,8 @@ struct Scene {
 
 impl Scene {
     fn new(objects: impl IntoIterator<Item = Object>) -> Scene {
-        let (timers, tracker) = (Timers::steady(NOW_S * 1_000), ProblemTracker::new(Patience::USUAL));
+        let timers = Timers::steady(NOW_S * 1_000);
+        let tracker = ProblemTracker::new(Patience::USUAL);
         let mut scene = Scene { objects: Objects::default(), facts: DataFacts::default(), timers, tracker };
         let nodes = ["a", "b", "lost"].map(|name| node(name, NodeWarnings::default()));
         for object in nodes.into_iter().chain(objects) {

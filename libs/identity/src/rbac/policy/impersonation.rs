@@ -118,7 +118,8 @@ mod tests {
     fn policy(way: &str, rules: &[&str], is_marked: bool) -> Policy {
         let mut source = ClusterRole::new("source", rules.iter().map(|text| rule(text)).collect());
         source.metadata.annotations.extend(is_marked.then(|| (MARK.to_owned(), "true".to_owned())));
-        let (mut objects, eve) = (Objects::default(), vec![Subject::user("eve")]);
+        let mut objects = Objects::default();
+        let eve = vec![Subject::user("eve")];
         if way == "namespaced" {
             let mut role = Role::new("a", "source", source.rules);
             role.metadata.annotations = source.metadata.annotations;

@@ -44,7 +44,8 @@ impl Verdict {
 
 fn verdicts() -> Vec<Verdict> {
     let mut verdicts = Vec::new();
-    let (mut word, mut argument) = ("", "");
+    let mut word = "";
+    let mut argument = "";
     for line in VERDICTS.lines().filter(|line| !line.is_empty() && !line.starts_with('#')) {
         let Some(entry) = line.strip_prefix("  ") else {
             (word, argument) = line.split_once(' ').unwrap_or((line, ""));
@@ -97,7 +98,8 @@ fn collect(message: &'static Message, read_fields: &BTreeSet<String>, found: &mu
 }
 
 fn fields_to_judge() -> BTreeMap<String, &'static Field> {
-    let (read_fields, mut fields) = (keys_with(&["read"]), BTreeMap::new());
+    let read_fields = keys_with(&["read"]);
+    let mut fields = BTreeMap::new();
     for (_, message) in active_kinds() {
         collect(message, &read_fields, &mut fields);
     }
@@ -153,7 +155,8 @@ fn each_verdict_has_its_evidence() {
 fn the_readers_of_a_field_name_its_allowed_values() {
     let mut readers = verdicts();
     readers.retain(|verdict| matches!(verdict.word, "read" | "values"));
-    let (read_fields, excused) = (keys_with(&["read"]), keys_with(&["refused", "reported", "data", "warned"]));
+    let read_fields = keys_with(&["read"]);
+    let excused = keys_with(&["refused", "reported", "data", "warned"]);
     let mut failures = Vec::new();
     for (key, field) in fields_to_judge() {
         if field.facts.allowed.is_empty() || !read_fields.contains(&key) || excused.contains(&key) {

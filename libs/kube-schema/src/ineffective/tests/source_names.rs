@@ -93,7 +93,8 @@ fn is_read(around: &[&str]) -> bool {
 /// The fields in patterns such as `let Type { a, b: c } = value`. The token after the braces tells a pattern from a
 /// definition and from a new value.
 fn fields_of_patterns<'a>(tokens: &[&'a str]) -> Vec<&'a str> {
-    let (mut fields, mut open_braces) = (Vec::new(), Vec::new());
+    let mut fields = Vec::new();
+    let mut open_braces = Vec::new();
     for (position, token) in tokens.iter().enumerate() {
         if *token == "{" {
             open_braces.push(position);

@@ -26,7 +26,8 @@ fn running(second: i64) -> Option<ContainerState> {
 }
 
 fn ended(exit_code: i32, from: i64, to: i64) -> Option<ContainerState> {
-    let (started_at, finished_at) = (Some(at(from)), Some(at(to)));
+    let started_at = Some(at(from));
+    let finished_at = Some(at(to));
     let terminated = Some(ContainerStateTerminated { exit_code, started_at, finished_at, ..Default::default() });
     Some(ContainerState { terminated, ..ContainerState::default() })
 }
@@ -164,7 +165,8 @@ impl Facts {
         self.free_p();
         self.p().status_mut().phase = "Succeeded".into();
         (self.app().state, self.init(1).state) = (ended(0, 4, 5), ended(0, 3, 6));
-        let (run_directory, log_directory) = ("/run/p".into(), "/logs/p".into());
+        let run_directory = "/run/p".into();
+        let log_directory = "/logs/p".into();
         self.kernel("a").pods.push(PodRemains {
             uid: "uid-p".into(),
             run_directory,

@@ -88,12 +88,14 @@ pub fn keep_image_versions(created: &mut [Object], saved: &[Object], loaded: &[C
         let Some(ReleaseVerdict { phase, set, stable, .. }) = ReleaseVerdict::of(object.meta()) else { continue };
         let Some(newest) = find(&set) else { continue };
         let restored = find(&stable).filter(|_| has_gone_back(phase)).unwrap_or(newest);
-        let (name, changed) = (objects::name(object), release::changed_images(restored.meta(), newest.meta()));
+        let name = objects::name(object);
+        let changed = release::changed_images(restored.meta(), newest.meta());
         for (image, id) in pinned_images(restored.meta()) {
             if loaded.iter().flat_map(|kept| kept.named_by(image)).any(|version| version.id == id) {
                 continue;
             }
-            let (pinned, short) = (format!("{image}@{id}"), short_digest(id));
+            let pinned = format!("{image}@{id}");
+            let short = short_digest(id);
             if is_kept(loaded, &pinned) {
                 let mut deployment = Deployment::of(object);
                 replace_image(&mut deployment.spec.template, image, &pinned);

@@ -33,8 +33,10 @@ fn each_service_gets_a_shared_content_in_its_own_turn() {
 #[test]
 fn only_a_port_that_answers_has_an_address() {
     const ONE_PORT: &str = "web: {image: app, ports: ['8080:80']}";
-    let (plan, service) = (plan(&[ONE_PORT]), named(&stored_by(&[ONE_PORT]), "service/web-published"));
-    let (listed, none) = (json!([{"ip": "192.0.2.1"}]), json!([]));
+    let plan = plan(&[ONE_PORT]);
+    let service = named(&stored_by(&[ONE_PORT]), "service/web-published");
+    let listed = json!([{"ip": "192.0.2.1"}]);
+    let none = json!([]);
     let conflict = |reason| json!([{"type": "PortConflict", "status": "True", "reason": reason, "message": "busy"}]);
     let url = |warning: Option<&str>| Ok(("http://192.0.2.1:8080/".to_owned(), warning.map(str::to_owned)));
     for (ingress, conditions, expected) in [
@@ -97,8 +99,11 @@ fn a_build_follows_the_builds_of_its_contexts() {
     let on = |name: &str, base: &str| {
         format!("{name}: {{build: {{context: ., additional_contexts: {{base: 'service:{base}'}}}}}}")
     };
-    let (a, b, c) = (on("a", "b"), on("b", "c"), "c: {build: ., image: base}");
-    let (circle, shared) = (on("c", "a"), "b: {image: base}");
+    let a = on("a", "b");
+    let b = on("b", "c");
+    let c = "c: {build: ., image: base}";
+    let circle = on("c", "a");
+    let shared = "b: {image: base}";
     // The services to build, and those whose images this machine lacks besides.
     for (services, wanted, missing, expected) in [
         (&[a.as_str(), &b, c][..], "abc", "", "c b a"),

@@ -61,7 +61,8 @@ impl KernelControl {
     }
 
     pub(super) fn update(&self, updates: &[PeerUpdate<'_>]) -> io::Result<()> {
-        let (mut request, mut request_bytes) = (Vec::new(), 0);
+        let mut request = Vec::new();
+        let mut request_bytes = 0;
         for entry in updates.iter().flat_map(entries_for) {
             if request_bytes + entry.buffer_len() > PEERS_BYTES {
                 self.set(vec![WireguardAttribute::Peers(std::mem::take(&mut request))])?;
@@ -118,7 +119,8 @@ where
     let mut bytes = vec![0; request.buffer_len()];
     request.serialize(&mut bytes);
     socket.send(&bytes, 0)?;
-    let (mut answers, mut datagram) = (Vec::new(), Vec::with_capacity(ANSWER_BYTES));
+    let mut answers = Vec::new();
+    let mut datagram = Vec::with_capacity(ANSWER_BYTES);
     loop {
         datagram.clear();
         socket.recv(&mut datagram, 0)?;
@@ -161,7 +163,8 @@ fn allowed_ips(ranges: &[Cidr]) -> WireguardPeerAttribute {
 }
 
 fn read_entry(entry: WireguardPeer) -> PeerState {
-    let (key, allowed) = (PublicKey([0; 32]), BTreeSet::new());
+    let key = PublicKey([0; 32]);
+    let allowed = BTreeSet::new();
     let mut peer = PeerState { key, endpoint: None, allowed, keepalive_s: 0, rx_bytes: 0, tx_bytes: 0 };
     for attribute in entry.0 {
         match attribute {
@@ -179,7 +182,8 @@ fn read_entry(entry: WireguardPeer) -> PeerState {
 
 /// `None` for a range of IPv6.
 fn read_range(ip: &WireguardAllowedIp) -> Option<Cidr> {
-    let (mut base, mut prefix) = (None, None);
+    let mut base = None;
+    let mut prefix = None;
     for attribute in &ip.0 {
         match *attribute {
             WireguardAllowedIpAttr::IpAddr(IpAddr::V4(address)) => base = Some(address),

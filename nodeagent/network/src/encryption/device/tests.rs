@@ -153,7 +153,8 @@ fn a_device_has_1000_peers_and_a_relay_with_3000_ranges() {
             let mut key = [9; 32];
             key[..2].copy_from_slice(&number.to_be_bytes());
             let address = node.machine.public_addresses[usize::from(number % 2)];
-            let (endpoint, allowed) = (Some((address, 10_000 + number).into()), ranges.iter().copied().collect());
+            let endpoint = Some((address, 10_000 + number).into());
+            let allowed = ranges.iter().copied().collect();
             PeerState { key: PublicKey(key), endpoint, allowed, keepalive_s: 0, rx_bytes: 0, tx_bytes: 0 }
         })
         .collect();

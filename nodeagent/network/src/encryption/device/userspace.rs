@@ -168,7 +168,8 @@ impl UserspaceControl {
     fn exchange(&self, request: &str, timeout: Duration) -> io::Result<String> {
         let mut stream = self.connect(timeout)?;
         stream.write_all(request.as_bytes())?;
-        let (mut lines, mut answer) = (BufReader::new(stream), String::new());
+        let mut lines = BufReader::new(stream);
+        let mut answer = String::new();
         // An empty line ends the answer.
         while lines.read_line(&mut answer)? > 1 {}
         Ok(answer)

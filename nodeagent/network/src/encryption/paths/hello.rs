@@ -75,7 +75,8 @@ impl Hello {
         let (leg, rest) = rest.split_first()?;
         let (node, rest) = rest.split_first_chunk::<4>()?;
         let (ip, rest) = rest.split_first_chunk::<16>()?;
-        let (ticket, port) = (u32::from_be_bytes(*ticket), u16::from_be_bytes(*rest.first_chunk()?));
+        let ticket = u32::from_be_bytes(*ticket);
+        let port = u16::from_be_bytes(*rest.first_chunk()?);
         let message = match message {
             1 => Message::Help,
             2 => Message::Knock,

@@ -223,7 +223,8 @@ impl Paths {
         }
         let states: BTreeMap<PublicKey, &PeerState> = states.iter().flatten().map(|state| (state.key, state)).collect();
         let step = &mut Step { now, surroundings: &self.surroundings, actions: &mut self.actions };
-        let (mut probes, mut next) = (0, now + if has_moved { LOOK_BUSY } else { LOOK_IDLE });
+        let mut probes = 0;
+        let mut next = now + if has_moved { LOOK_BUSY } else { LOOK_IDLE };
         for pair in self.pairs.values_mut() {
             if let Some(state) = states.get(&pair.peer.key) {
                 pair.observe(now, state);

@@ -170,7 +170,8 @@ impl Pair {
     /// Takes a look at the device.
     pub(super) fn observe(&mut self, now: Duration, state: &PeerState) {
         let (received_before, sent_before) = std::mem::replace(&mut self.counters, (state.rx_bytes, state.tx_bytes));
-        let (has_received, sent) = (state.rx_bytes > received_before, state.tx_bytes.saturating_sub(sent_before));
+        let has_received = state.rx_bytes > received_before;
+        let sent = state.tx_bytes.saturating_sub(sent_before);
         self.endpoints.present = state.endpoint;
         self.width.record_sent(sent);
         if self.via == Via::Direct {
@@ -322,7 +323,8 @@ impl Pair {
             self.via = via;
             self.width.renew(step.surroundings.device_mtu);
             let owner = step.surroundings.relay(via).map_or(self.peer.key, |relay| relay.key);
-            let (allow, keepalive_s) = (self.range_set.iter().copied().collect(), self.keepalive_s(step.surroundings));
+            let allow = self.range_set.iter().copied().collect();
+            let keepalive_s = self.keepalive_s(step.surroundings);
             step.actions.changes.extend([
                 PeerChange::Set { key: owner, endpoint: None, keepalive_s: None, allow },
                 PeerChange::Set { key: self.peer.key, endpoint: None, keepalive_s: Some(keepalive_s), allow: vec![] },

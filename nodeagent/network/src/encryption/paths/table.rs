@@ -45,7 +45,8 @@ impl<'a> DevicePeers<'a> {
     /// For each peer, whether it may be in the device. Of the nodes with one key or one link address, only that node
     /// may which the device has already. So a newcomer neither gets the packets of another node nor cuts it off.
     pub(super) fn admits(&self, own: &OwnNode, peers: &[Peer]) -> Vec<bool> {
-        let (mut keys, mut addresses) = (BTreeMap::<_, u32>::new(), BTreeMap::<_, u32>::new());
+        let mut keys = BTreeMap::<_, u32>::new();
+        let mut addresses = BTreeMap::<_, u32>::new();
         for peer in peers {
             *keys.entry(peer.key).or_default() += 1;
             *addresses.entry(link_address(peer.pod_cidr)).or_default() += 1;
@@ -72,7 +73,8 @@ impl<'a> DevicePeers<'a> {
         }
         let mut changes = Vec::new();
         for pair in pairs.values() {
-            let (key, state) = (pair.peer.key, self.get(pair.peer.key));
+            let key = pair.peer.key;
+            let state = self.get(pair.peer.key);
             let endpoint = pair.endpoints.present.filter(|_| state.is_none_or(|state| state.endpoint.is_none()));
             let keepalive_s = Some(pair.keepalive_s(surroundings))
                 .filter(|wanted| state.is_none_or(|state| state.keepalive_s != *wanted));

@@ -79,7 +79,8 @@ impl Node {
             is_behind_nat: false,
             moving_addresses: Vec::new(),
         };
-        let (network, pod) = (machine.run(|| Network::open(config.clone())).expect("a network"), netns());
+        let network = machine.run(|| Network::open(config.clone())).expect("a network");
+        let pod = netns();
         let pod_ip = machine.run(|| network.attach("pod", &pod, &[])).expect("a pod").ip;
         assert_eq!(network.rules_outcome(), Ok(()));
         Self { network, machine, pod, pod_ip, peer, config }
@@ -136,8 +137,8 @@ impl Node {
             };
             (service.key.clone(), Some(Arc::new(service)))
         });
-        let (changes, reserved) =
-            (services.collect(), Reserved { services: Some(range("10.43.0.0/16")), ..Reserved::default() });
+        let changes = services.collect();
+        let reserved = Reserved { services: Some(range("10.43.0.0/16")), ..Reserved::default() };
         let mut rules = ServiceRules::new(BRIDGE, "n");
         self.machine.run(|| rules.apply(&self.network, changes, &reserved)).expect("the rules of Services");
         rules
@@ -254,7 +255,8 @@ impl Capture {
         let end = format!("the end {}", fastrand::u64(..));
         send(&sender.machine.netns, Ipv4Addr::UNSPECIFIED, Ipv4Addr::new(198, 18, 1, 1), end.as_bytes());
         let secret = ["10.42.0.0/15", "169.254.0.0/16", "240.0.0.0/4"].map(range);
-        let (mut buffer, mut leaks) = (vec![0; 1 << 16], Vec::new());
+        let mut buffer = vec![0; 1 << 16];
+        let mut leaks = Vec::new();
         loop {
             let length = uninterrupted(|| socket::recv(self.0.as_raw_fd(), &mut buffer, MsgFlags::empty()));
             let packet = &buffer[..length.expect("the last packet")];

@@ -8,7 +8,8 @@ const ANY: Ipv4Addr = Ipv4Addr::UNSPECIFIED;
 
 /// One connection of each kind from `a` to `b`, with the sender that `b` sees in the stage On.
 pub(super) fn connections(a: &Node, b: &Node, client: &Netns) -> Vec<(String, Connection, Ipv4Addr)> {
-    let (host, gateway) = (&a.machine.netns, a.config.pod_cidr.gateway());
+    let host = &a.machine.netns;
+    let gateway = a.config.pod_cidr.gateway();
     let mut all = vec![("the machine to a pod".to_owned(), Connection::open(host, b.pod_ip, &b.pod), gateway)];
     for (number, address, to) in [(1, b.pod_ip, &b.pod), (2, b.address(), &b.machine.netns)] {
         let direct = SocketAddrV4::new(address, BACKEND_PORT);
@@ -43,7 +44,8 @@ pub(super) fn send_everywhere(a: &Node, b: &Node) {
 fn no_marker_crosses_the_wire_whatever_happens_to_a_node() {
     let mut internet = Internet::new();
     let [mut a, b] = [1, 2].map(|number| Node::new(&mut internet, number, Uplink::Public));
-    let (client, capture) = (a.client(), Capture::start(&internet));
+    let client = a.client();
+    let capture = Capture::start(&internet);
     a.filter_reverse_paths_loosely();
     let mut services = a.serve(&[b.pod_ip, b.address()]);
     tell_all(Stage::Off, &[&a, &b]);
@@ -60,7 +62,8 @@ fn no_marker_crosses_the_wire_whatever_happens_to_a_node() {
         connection.carry(MARKER, what);
         assert_eq!(connection.sender(), *seen, "{what}");
     }
-    let (direct, cluster_ip) = (SocketAddrV4::new(b.address(), BACKEND_PORT), "10.43.0.2:80".parse().expect("a port"));
+    let direct = SocketAddrV4::new(b.address(), BACKEND_PORT);
+    let cluster_ip = "10.43.0.2:80".parse().expect("a port");
     let node_port = SocketAddrV4::new([172, 16, 0, 1].into(), 30_002);
     echo_by_udp(&[(&a.pod, direct), (&a.pod, cluster_ip), (&client, node_port)], &b.machine.netns);
     send_everywhere(&a, &b);
@@ -141,7 +144,8 @@ fn no_marker_crosses_the_wire_whatever_happens_to_a_node() {
 fn packets_for_a_moving_address_are_encrypted_for_its_holder() {
     let mut internet = Internet::new();
     let [a, b, c] = [1, 2, 3].map(|number| Node::new(&mut internet, number, Uplink::Public));
-    let (all, capture) = ([&a, &b, &c], Capture::start(&internet));
+    let all = [&a, &b, &c];
+    let capture = Capture::start(&internet);
     // The internet routes this address to the site of `b`, so a plain packet would show in the capture.
     let address = Ipv4Addr::new(198, 18, 2, 200);
     let tell_holder = |holder: &str| {
@@ -181,7 +185,8 @@ pub(super) fn assert_dropped(socket: &UdpSocket, forge: impl Fn(), control: impl
 fn plain_and_forged_packets_reach_no_pod() {
     let mut internet = Internet::new();
     let [a, b, c] = [1, 2, 3].map(|number| Node::new(&mut internet, number, Uplink::Public));
-    let (client, stranger) = (a.client(), Ipv4Addr::new(172, 16, 0, 2));
+    let client = a.client();
+    let stranger = Ipv4Addr::new(172, 16, 0, 2);
     let mapping = crate::PortMapping { protocol: crate::Protocol::Udp, host_ip: None, host_port: 8080, port: 8080 };
     a.machine.run(|| a.network.change_ports("pod", &[mapping])).expect("a hostPort");
     ip(&client, &format!("addr add {}/32 dev eth0", b.pod_ip));
@@ -309,7 +314,8 @@ fn pods_call_the_api_on_the_way_of_their_agent() {
     a.filter_reverse_paths_loosely();
     a.serve(&[]);
     a.tell(Stage::On, &[&a, &b]);
-    let (service, server) = ("10.43.0.1:443".parse().expect("a port"), SocketAddrV4::new(b.address(), BACKEND_PORT));
+    let service = "10.43.0.1:443".parse().expect("a port");
+    let server = SocketAddrV4::new(b.address(), BACKEND_PORT);
     let call = |is_way_of_agent| {
         a.machine.run(|| a.network.set_api(Some(ApiForward { service, server, is_way_of_agent }))).expect("rules");
         [&a.pod, &a.machine.netns].map(|from| Connection::open_from(from, ANY, service, &b.machine.netns))

@@ -21,7 +21,8 @@ fn open_connections_survive_each_step_to_on_and_back() {
     // A strict filter does no harm in a plain network.
     a.machine.run(|| std::fs::write("/proc/sys/net/ipv4/conf/eth0/rp_filter", "1")).expect("a parameter");
     a.serve(&[b.pod_ip, b.address()]);
-    let (client, data) = (a.client(), vec![7; 20_000]);
+    let client = a.client();
+    let data = vec![7; 20_000];
     let node_port = |port| SocketAddrV4::new([172, 16, 0, 1].into(), port);
     let any = Ipv4Addr::UNSPECIFIED;
     let mut open = Vec::new();
@@ -133,7 +134,8 @@ fn two_agents_of_one_machine_reach_each_other_and_keep_their_own_rules() {
         ..a.config.clone()
     };
     let sibling = OtherNode { name: "n2".to_owned(), pod_cidr: config.pod_cidr, address: a.peer.address };
-    let (second, pod) = (a.machine.run(|| Network::open(config)).expect("a network"), netns());
+    let second = a.machine.run(|| Network::open(config)).expect("a network");
+    let pod = netns();
     // The test removes the second device before it judges, because wireguard-go would outlive a failure.
     let outcome = thread::scope(|scope| {
         let talk = || {

@@ -69,7 +69,8 @@ fn restart_at_each_step(cluster: &mut Cluster, last: &mut String) {
 fn goes_back(is_killed: bool) {
     for (fields, cause, most_s) in kinds() {
         let mut world = World::released("replicas: 3");
-        let (stable, mut last_step) = (world.verdict().set, String::new());
+        let stable = world.verdict().set;
+        let mut last_step = String::new();
         world.cluster.admission = Some(admission);
         world.cluster.after_writes = Some(Box::new(move |cluster| {
             assert_ne!(kubectl_succeeds(cluster), Some(true), "{cause}");

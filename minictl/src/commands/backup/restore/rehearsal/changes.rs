@@ -255,7 +255,8 @@ fn edit_spec<T: JsonField + Default>(
     json: &mut Value,
     change: impl FnOnce(&mut T) -> Result<(), Omission>,
 ) -> Result<(), Omission> {
-    let (mut spec, mut faults) = (T::default(), Vec::new());
+    let mut spec = T::default();
+    let mut faults = Vec::new();
     spec.read(json["spec"].take(), &mut faults);
     faults.pop().map_or_else(|| change(&mut spec), |fault| Err(Omission::WrongValue(fault)))?;
     json["spec"] = spec.write();

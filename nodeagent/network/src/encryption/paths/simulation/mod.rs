@@ -188,7 +188,8 @@ impl Cluster {
     /// Runs with traffic until the condition holds and each pair has answered a new request.
     #[track_caller]
     pub(super) fn expect_within(&mut self, seconds: u64, what: &str, is_so: impl Fn(&Self) -> bool) {
-        let (start, had_traffic) = (self.now, std::mem::replace(&mut self.has_traffic, true));
+        let start = self.now;
+        let had_traffic = std::mem::replace(&mut self.has_traffic, true);
         let silent = |cluster: &Self| cluster.pairs().find(|(from, to)| !cluster.has_answered(*from, *to, start));
         while silent(self).is_some() || !is_so(self) {
             let reports = self.nodes.iter().map(|node| node.agent.as_ref().map(Paths::report));

@@ -247,7 +247,8 @@ fn both_ends_agree_after_any_events() {
         let mut cluster = Cluster::new(seed, &uplinks, &relays);
         (cluster.loss, cluster.max_delay_ms) = (random.f64() * 0.3, random.u64(..2_000));
         for _ in 0..10 {
-            let (node, other) = (random.usize(..5), random.usize(..5));
+            let node = random.usize(..5);
+            let other = random.usize(..5);
             match random.u8(..8) {
                 0 => cluster.nodes[node].is_down ^= true,
                 1 => cluster.nodes[node].agent = None,

@@ -99,7 +99,8 @@ fn a_join_among_a_thousand_peers_is_one_change() {
     peers.push(peer(2));
     let allow = ["10.0.2.0/24", "198.18.0.2/32", "250.0.2.0/32", "250.0.2.1/32"];
     let allow = allow.map(|range| range.parse().expect("a range")).to_vec();
-    let (key, endpoint) = (peer(2).key, Some(peer(2).endpoints[0]));
+    let key = peer(2).key;
+    let endpoint = Some(peer(2).endpoints[0]);
     assert_eq!(agent.set_peers(&peers), [PeerChange::Set { key, endpoint, keepalive_s: Some(0), allow }]);
     assert_eq!(agent.set_peers(&peers[1..]), [PeerChange::Remove(peers[0].key)]);
     agent.paths.tick(Duration::ZERO, 0, || None);
@@ -229,7 +230,9 @@ fn a_hello_survives_its_encoding_and_any_packet_is_read_without_a_panic() {
     let mut random = fastrand::Rng::with_seed(3);
     let mut agent = Agent::with(&[peer(1), relay(3), peer(7)]);
     for _ in 0..10_000 {
-        let (ticket, node, port) = (random.u32(..), link(random.u16(..8)), random.u16(1..));
+        let ticket = random.u32(..);
+        let node = link(random.u16(..8));
+        let port = random.u16(1..);
         let ipv4 = SocketAddr::from((random.u32(..).to_be_bytes(), port));
         let seen = [None, Some(ipv4), Some((random.u128(..).to_be_bytes(), port).into())][random.usize(..3)];
         let leg = [Leg::Direct, Leg::ToRelay { to: node }, Leg::FromRelay { from: node, seen }][random.usize(..3)];
